@@ -1,4 +1,4 @@
-"""Processes, waiting and stand-ins for the tests in this folder. They use only the standard library."""
+"""Processes, waiting and stand-ins for the tests in Python. They use only the standard library."""
 
 import atexit, http.server, json, os, socket, struct, subprocess, sys, tempfile, threading, time
 import urllib.error, urllib.parse, urllib.request
@@ -96,6 +96,7 @@ def serve(answer, port=0):
     """Starts an HTTP server. `answer` gets a request, and returns a status and an iterable of texts."""
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
 
         def do_GET(self):
             self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -129,8 +130,10 @@ def kubeconfig(url, **user):
 
 
 def secure_servers(*arguments, env={}):
-    """Starts s1 to s3 at 127.0.1.1 to 127.0.1.3. Commands then go to s1, with the management token."""
-    key = write("cluster.key", tribune("keygen"))
+    """Starts s1 to s3 at 127.0.1.1 to 127.0.1.3, or starts them again. Commands then go to s1, with the management token."""
+    key = os.path.abspath("cluster.key")
+    if not os.path.exists(key):
+        write(key, tribune("keygen"))
     servers = [agent(f"s{n}", f"127.0.1.{n}", "-server", "-bootstrap-expect=3", "-secure", f"-cluster-key-file={key}",
                      "-hcl=performance { raft_multiplier = 1 }", *arguments, env=env) for n in (1, 2, 3)]
     os.environ["CONSUL_HTTP_ADDR"] = "127.0.1.1:8500"

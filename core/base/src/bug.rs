@@ -90,7 +90,8 @@ macro_rules! catalogue {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots and security;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
-        /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents; `X`: exactly-once writes.
+        /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents; `X`: exactly-once writes;
+        /// `P`: pushes to gRPC and Envoy.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -377,6 +378,10 @@ catalogue! {
     X02 "a receipt says that each write has succeeded" Planted;
     X03 "snapshots lack the receipts" Planted;
     X04 "a write that was not executed ends as unknown" Planted;
+
+    P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
+    P02 "a read that fails empties the endpoints" Planted;
+    P03 "a token that the servers refuse keeps its endpoints" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

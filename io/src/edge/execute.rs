@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::time::Instant;
-use tribune_api::agent::{Counter, Timer};
+use tribune_api::agent::{AgentCall, Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
@@ -18,9 +18,9 @@ use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, Tracking,
 
 use super::cache::AnswerCache;
 use super::http::abandon;
-use super::login;
 use super::room::Room;
 use super::turns::Name;
+use super::{login, xds};
 use crate::account::WAIT_MAX;
 use crate::backup::download;
 use crate::handle::{AgentHandle, Submitted, ToAgent};
@@ -241,6 +241,9 @@ pub(crate) fn execute(
     wait_max: Option<Duration>,
 ) -> Execution<'_> {
     match step {
+        Step::Submit(Call::Agent(AgentCall::Xds { list, pretty }, _)) => {
+            Execution::of(async move { Ok(xds::list(agent, list, pretty).into()) })
+        }
         Step::Submit(Call::Agent(mut call, caller)) => Execution::of(async move {
             if let Some(response) =
                 Box::pin(observer::answer(agent, &mut call, caller.token)).await?

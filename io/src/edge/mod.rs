@@ -1,4 +1,4 @@
-//! What clients reach: the listeners of HTTP and DNS, and all that answers their requests.
+//! What clients reach: the listeners of HTTP, DNS and xDS, and all that answers their requests.
 
 pub mod cache;
 pub mod dns;
@@ -11,8 +11,9 @@ pub mod protection;
 pub(crate) mod room;
 pub(crate) mod turns;
 pub(crate) mod workers;
+pub mod xds;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use tribune_api::cached::Retraction;
 use tribune_core::request::dns::LastAnswers;
@@ -29,6 +30,7 @@ pub(crate) struct Memory {
     spare_lists: http::spare::SpareLists,
     lists: held::HeldLists,
     pub(crate) logins: login::Verifier,
+    xds: OnceLock<Weak<xds::Server>>,
 }
 
 impl Memory {

@@ -34,6 +34,7 @@ pub struct HttpsListener {
     https: watch::Receiver<Https>,
     handshake_max: Duration,
     log_throttle: Arc<LogThrottle>,
+    is_http2: bool,
 }
 
 /// A connection whose handshake runs when it is first used. So a slow client does not delay the listener, and
@@ -65,8 +66,11 @@ impl Https {
         )?))
     }
 
-    async fn accept(self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let config = self.0.ok_or_else(|| io::Error::other("this agent has no certificate"))?;
+    async fn accept(self, stream: TcpStream, is_http2: bool) -> io::Result<TlsStream<TcpStream>> {
+        let mut config = self.0.ok_or_else(|| io::Error::other("this agent has no certificate"))?;
+        if is_http2 {
+            Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".into()];
+        }
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         paced(&HANDSHAKES, async { start.into_stream(config).await }).await
     }
@@ -79,7 +83,13 @@ impl HttpsListener {
         https: watch::Receiver<Https>,
         handshake_max: Duration,
     ) -> Self {
-        Self { listener, https, handshake_max, log_throttle: Arc::default() }
+        Self { listener, https, handshake_max, log_throttle: Arc::default(), is_http2: false }
+    }
+
+    /// Offers HTTP/2 instead of HTTP/1, as gRPC requires.
+    #[must_use]
+    pub fn for_http2(self) -> Self {
+        Self { is_http2: true, ..self }
     }
 }
 
@@ -90,7 +100,9 @@ impl Listener for HttpsListener {
 
     async fn accept(&self) -> io::Result<(Accepting, Peer)> {
         let (stream, peer) = Listener::accept(&self.listener).await?;
-        let accepted = timeout(self.handshake_max, self.https.borrow().clone().accept(stream));
+        let accepted = self.https.borrow().clone().accept(stream, self.is_http2);
+        let accepted = timeout(self.handshake_max, accepted);
+        let protocol = if self.is_http2 { "xDS" } else { "HTTPS" };
         let (ip, log_throttle) = (peer.address.ip(), Arc::clone(&self.log_throttle));
         let handshake = async move {
             accepted.await?.inspect_err(|error| {
@@ -100,7 +112,7 @@ impl Listener for HttpsListener {
                 {
                     let cause = error.get_ref().and_then(|it| it.downcast_ref());
                     let cause = cause.map_or_else(|| error.to_string(), describe);
-                    warn!(%ip, "the TLS handshake of an HTTPS client failed: {cause}");
+                    warn!(%ip, "the TLS handshake of an {protocol} client failed: {cause}");
                 }
             })
         };

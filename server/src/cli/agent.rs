@@ -368,6 +368,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("ui", "ui", "Serve the web interface."),
     ("ui-content-path", "ui_content_path", "The path of the web interface."),
     ("ui-dir", "ui_dir", "A directory with the files of the web interface."),
+    ("xds-port", "ports.xds", "The port at which gRPC programs and Envoy follow services."),
 ];
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use tribune_base::hcl::{self, Format};
 use super::client::{Client, Reply};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
+use super::xds;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -77,8 +78,8 @@ impl Config {
             Self::Delete { entry, condition } => {
                 let (name, cas) = (entry.full_name()?, condition.index()?);
                 let cas = cas.as_deref().map(|it| ("cas", it));
-                let reply =
-                    open(&entry.kind.target, terminal)?.delete(&path(&name), cas.as_slice());
+                let client = open(&entry.kind.target, terminal)?;
+                let reply = client.delete(&path(&name), cas.as_slice());
                 let reply: Value = reply
                     .and_then(Reply::json)
                     .map_err(|error| format!("Error deleting config entry {name}: {error}"))?;
@@ -86,6 +87,7 @@ impl Config {
                     return Err(format!("Config entry not deleted: {name}").into());
                 }
                 terminal.line(format!("Config entry deleted: {name}"));
+                xds::warn_of_entries(&client, &name, terminal);
             }
             Self::Migrate(command) => command.run(terminal)?,
             Self::List { kind, filter } => {
@@ -125,7 +127,8 @@ impl Write {
             .map_err(|error| format!("Failed to decode config entry input: {error}"))?;
         let (name, cas) = (format!("{}/{}", entry.kind, entry.name), self.condition.index()?);
         let cas = cas.as_deref().map(|it| ("cas", it));
-        let reply = open(&self.target, terminal)?.put("/v1/config", cas.as_slice(), entry.json);
+        let client = open(&self.target, terminal)?;
+        let reply = client.put("/v1/config", cas.as_slice(), entry.json);
         let is_written = reply
             .and_then(Reply::applied)
             .map_err(|error| format!("Error writing config entry {name}: {error}"))?;
@@ -133,6 +136,7 @@ impl Write {
             return Err(format!("Config entry not updated: {name}").into());
         }
         terminal.line(format!("Config entry written: {name}"));
+        xds::warn_of_entries(&client, &name, terminal);
         Ok(())
     }
 }

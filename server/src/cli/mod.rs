@@ -49,6 +49,7 @@ mod unknown;
 mod validate;
 mod version;
 mod watch;
+mod xds;
 
 use std::env;
 use std::io;
@@ -148,6 +149,9 @@ enum Command {
     Validate(validate::Validate),
     Version(version::Version),
     Watch(watch::Watch),
+    /// Connect gRPC programs and Envoy to the agent, and show what they follow
+    #[command(subcommand)]
+    Xds(xds::Xds),
 }
 
 /// Runs the command that the process was started with.
@@ -258,6 +262,7 @@ impl Command {
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
             Self::Snapshot(command) => command.run(terminal),
+            Self::Xds(command) => command.run(terminal),
             Self::Sync(command) => command.run(terminal),
             Self::Template(command) => return command.run(terminal),
             Self::Tls(command) => command.run(terminal),

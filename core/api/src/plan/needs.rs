@@ -4,7 +4,7 @@ use tribune_acl::{Access, Caller, Needs, Resource};
 use tribune_state::{Command, Refusal, Reply, Snapshot, session};
 
 use super::{Context, Plan, PoolCall, Query, WriteAnswer};
-use crate::v1::agent::AgentCall;
+use crate::v1::agent::{AgentCall, XdsList};
 use crate::v1::keyring::KeyringOperation;
 use crate::v1::operator::OperatorCall;
 use crate::v1::{acl, coordinate, txn};
@@ -28,7 +28,9 @@ impl Plan {
     /// Who checks the permissions.
     pub fn authority(&self) -> Authority {
         match self {
-            Self::Answer(_) | Self::Status(_) => Authority::None,
+            Self::Answer(_)
+            | Self::Status(_)
+            | Self::Agent(AgentCall::Xds { list: XdsList::Listeners, .. }) => Authority::None,
             Self::Acl { change, .. }
                 if matches!(**change, acl::Change::Bootstrap(_) | acl::Change::Login(_)) =>
             {
@@ -66,6 +68,7 @@ impl Plan {
                     | AgentCall::Itself { .. }
                     | AgentCall::Host { .. }
                     | AgentCall::Log(_)
+                    | AgentCall::Xds { list: XdsList::Clients, .. }
                     | AgentCall::Reload
                     | AgentCall::Leave
             ) | Self::Pool(PoolCall::Join { .. } | PoolCall::ForceLeave { .. })

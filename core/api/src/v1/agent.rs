@@ -81,6 +81,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
     }),
     (Get, "/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
+    (Get, "/v1/agent/xds/listeners", |ask| {
+        plan(AgentCall::Xds { list: XdsList::Listeners, pretty: ask.pretty() })
+    }),
+    (Get, "/v1/agent/xds/clients", |ask| {
+        plan(AgentCall::Xds { list: XdsList::Clients, pretty: ask.pretty() })
+    }),
     (Put, "/v1/agent/check/register", |ask| {
         let mut definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
         keep_token(ask, &mut definition.token);
@@ -161,6 +167,17 @@ pub enum AgentCall {
     Leave,
     /// `/v1/agent/reload`. The caller of [`perform`] reloads the configuration before the response.
     Reload,
+    /// `/v1/agent/xds/<list>`, which the process answers.
+    Xds { list: XdsList, pretty: bool },
+}
+
+/// What a request asks about discovery for gRPC and Envoy.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum XdsList {
+    /// The addresses. This needs no valid token, so that programs can start while the servers are down.
+    Listeners,
+    /// The open streams.
+    Clients,
 }
 
 const fn plan(call: AgentCall) -> Result<Plan, Error> {

@@ -1,4 +1,4 @@
-//! `/v1/config/*`: configuration entries, which Tribune stores for its clients and does not act on.
+//! `/v1/config/*`: configuration entries. Only splitters and resolvers have an effect, on the clients of xDS.
 
 pub mod intentions;
 pub(crate) mod kind;

@@ -135,7 +135,10 @@ const fn is_whole(answer: &Answer) -> bool {
 }
 
 /// Gets the whole body of an answer, unless it is too long for the cache.
-async fn whole(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error> {
+pub(in crate::edge) async fn whole(
+    request: &Request<'_>,
+    api: &Arc<Api>,
+) -> Result<Response, Error> {
     let answer = super::answer_in_pieces(request, api).await?;
     if is_whole(&answer) {
         return Ok(answer.response);
@@ -168,7 +171,7 @@ async fn whole(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error>
 }
 
 /// Stands for a list that has to be sent in pieces. No client gets this status.
-const TOO_LONG: u16 = 206;
+pub(in crate::edge) const TOO_LONG: u16 = 206;
 
 impl ResponseCache {
     /// Returns an earlier answer, or the one that `ask` gets from the servers within the `patience`. If the request

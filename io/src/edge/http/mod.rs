@@ -319,4 +319,4 @@ async fn reload(api: &Api) -> Result<Response, Error> {
 pub const HEAD_LEN: RangeInclusive<usize> = 8 << 10..=400 << 10;
 
 /// The pause after an error of the listener.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! The agent's listeners for clients: HTTP and DNS.
+//! The agent's listeners for clients: HTTP, DNS and xDS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::plan::Context;
 use tribune_base::rng::Rng;
 use tribune_io::dns::{self as dns_server, Catalog, Recursion, Server as DnsServer};
+use tribune_io::edge::xds;
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api, Reloads};
 use tribune_io::net::{Net as _, TokioNet, with_ipv6};
@@ -79,7 +80,7 @@ impl Edge {
             date: true,
         });
         let mut http = JoinSet::new();
-        let tcp = |it: &Listen| if let Listen::Tcp(addr) = it { Some(*addr) } else { None };
+        listen_xds(config, live, &api, &stop, &mut http).await?;
         for listen in &config.http_listen {
             let all = config.http_listen.iter().filter_map(tcp);
             let wider = tcp(listen).map(|it| Listen::Tcp(with_ipv6(it, all)));
@@ -193,6 +194,58 @@ async fn listen_https(
         tasks.spawn(http::listen(OwnListener::install(), Arc::clone(api), stop.clone()));
     }
     Ok(())
+}
+
+async fn listen_xds(
+    config: &Config,
+    live: &LiveSettings,
+    api: &Arc<Api>,
+    stop: &watch::Receiver<bool>,
+    tasks: &mut JoinSet<()>,
+) -> Result<(), Failed> {
+    let shown = config.xds_listen.iter().map(|it| {
+        let address = match &it.address {
+            Listen::Tcp(addr) => addr.to_string(),
+            // Clients have other working directories.
+            Listen::Unix(path) => {
+                format!("unix://{}", std::path::absolute(path).as_ref().unwrap_or(path).display())
+            }
+        };
+        tribune_xds::status::Listener { address, has_tls: it.has_tls }
+    });
+    let shown: Vec<_> = shown.collect();
+    let server = xds::Server::new(Arc::clone(api), (*live.dns.get()).clone(), shown.clone());
+    for (listen, shown) in config.xds_listen.iter().zip(shown) {
+        let (server, stop) = (Arc::clone(&server), stop.clone());
+        match &listen.address {
+            Listen::Unix(path) => tasks.spawn(xds::listen(
+                socket::bind(path, &config.http.unix_socket)?,
+                server,
+                stop,
+            )),
+            Listen::Tcp(addr) => {
+                let addr =
+                    &with_ipv6(*addr, config.xds_listen.iter().filter_map(|it| tcp(&it.address)));
+                let listener = TokioNet.listen(*addr).await;
+                let listener =
+                    listener.map_err(|it| cannot_listen("xDS", addr, "ports.xds", &it))?;
+                if listen.has_tls {
+                    let (https, handshake_max) =
+                        (live.credentials.https(), config.tls.https_handshake_max);
+                    let listener = HttpsListener::new(listener, https, handshake_max).for_http2();
+                    tasks.spawn(xds::listen(listener, server, stop))
+                } else {
+                    tasks.spawn(xds::listen(listener, server, stop))
+                }
+            }
+        };
+        info!(address = %shown.address, tls = shown.has_tls, "Started xDS server");
+    }
+    Ok(())
+}
+
+const fn tcp(listen: &Listen) -> Option<SocketAddr> {
+    if let Listen::Tcp(addr) = listen { Some(*addr) } else { None }
 }
 
 /// Describes why the agent cannot listen for `what` at `addr`, and what the operator can do. `key` sets the

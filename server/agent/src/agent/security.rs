@@ -106,8 +106,7 @@ impl Credentials {
     /// Uses the settings and the files of a configuration. After an error, the previous ones stay in use.
     pub(super) fn configure(&self, config: &Config) -> Result<(), Failed> {
         let tls = &config.tls;
-        let https =
-            if self.config.https_listen.is_empty() { &Settings::default() } else { &tls.https };
+        let https = if self.config.serves_tls() { &tls.https } else { &Settings::default() };
         let configured = Configured::read(&tls.rpc, https)?;
         let needs_key = self.config.server && (config.acl.is_on() || tls.issuance != Issuance::Off);
         if needs_key && self.state().authorities.keys.0.is_empty() {

@@ -24,6 +24,7 @@ pub(crate) struct Addresses {
     pub(crate) dns: Vec<SocketAddr>,
     pub(crate) http: Vec<Listen>,
     pub(crate) https: Vec<SocketAddr>,
+    pub(crate) xds: Vec<Listen>,
 }
 
 impl Addresses {
@@ -54,8 +55,23 @@ impl Addresses {
         let https_port = port(checker, "ports.https", 0);
         let https = sockets(checker, ("HTTPS", "addresses.https"), &clients, https_port);
         let http = http(checker, &clients, ports.http);
-        let addresses =
-            Self { bind, advertise, advertise_wan, serf_lan, serf_wan, ports, dns, http, https };
+        let xds_port = port(checker, "ports.xds", 0);
+        let xds = listeners(checker, "addresses.xds", clients, xds_port);
+        if xds.is_empty() && checker.settings.some_text("addresses.xds").is_some() {
+            checker.warn("addresses.xds has no effect without ports.xds");
+        }
+        let addresses = Self {
+            bind,
+            advertise,
+            advertise_wan,
+            serf_lan,
+            serf_wan,
+            ports,
+            dns,
+            http,
+            https,
+            xds,
+        };
         addresses.check_distinct(checker);
         addresses
     }
@@ -71,7 +87,9 @@ impl Addresses {
         let lan = [("Serf LAN", "ports.serf_lan", tcp(self.serf_lan, self.ports.serf_lan))];
         let wan =
             self.ports.serf_wan.map(|it| ("Serf WAN", "ports.serf_wan", tcp(self.serf_wan, it)));
-        for (name, path, listen) in dns.chain(http).chain(https).chain(rpc).chain(lan).chain(wan) {
+        let xds = self.xds.iter().map(|it| ("xDS", "ports.xds", it.clone()));
+        let all = dns.chain(http).chain(https).chain(rpc).chain(lan).chain(wan).chain(xds);
+        for (name, path, listen) in all {
             if let Some((other, ..)) = taken.iter().find(|it| it.2 == listen) {
                 let address = match &listen {
                     Listen::Tcp(address) => address.to_string(),
@@ -143,11 +161,21 @@ fn http(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec
     if checker.flag("secure", false) && !clients.iter().all(IpAddr::is_loopback) {
         addresses = vec![Ipv4Addr::LOCALHOST.into()];
     }
+    listeners(checker, "addresses.http", addresses, port)
+}
+
+/// Returns the Unix sockets and the addresses at `path`, or else the default `addresses`.
+fn listeners(
+    checker: &mut Checker<'_>,
+    path: &str,
+    mut addresses: Vec<IpAddr>,
+    port: Option<u16>,
+) -> Vec<Listen> {
     let mut sockets = Vec::new();
-    if let Some(words) = words(checker, "addresses.http") {
+    if let Some(words) = words(checker, path) {
         let (unix, ips): (Vec<_>, _) = words.into_iter().partition(|it| it.starts_with(UNIX));
         sockets = unix.iter().map(|it| Listen::Unix(PathBuf::from(&it[UNIX.len()..]))).collect();
-        addresses = parse(checker, "addresses.http", ips);
+        addresses = parse(checker, path, ips);
     }
     // Without a port, only the Unix sockets are left.
     let ips = if port.is_some() { addresses } else { Vec::new() };

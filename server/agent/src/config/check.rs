@@ -13,7 +13,7 @@ use tribune_local::ScriptChecks;
 use super::address::Addresses;
 use super::host::Host;
 use super::merge::Settings;
-use super::runtime::{Check, Config, Encrypt, Leave, Log, Unsupported};
+use super::runtime::{Check, Config, Encrypt, Leave, Log, Unsupported, XdsListen};
 use super::source::Problem;
 use super::tls;
 
@@ -116,6 +116,7 @@ impl Checker<'_> {
             dns_listen: addresses.dns,
             http_listen: addresses.http,
             https_listen: addresses.https,
+            xds_listen: addresses.xds.into_iter().map(XdsListen::plain).collect(),
             tls: self.tls(server),
             join: self.join(),
             leave: Leave {

@@ -215,7 +215,7 @@ const REASONS: &[(&str, &str)] = &[
     (
         "connect xds primary_gateways ports.grpc ports.expose_ addresses.grpc tls.grpc. performance.grpc_ \
          performance.enable_xds enable_central_service_config locality",
-        "the service mesh has no proxies and no gRPC port",
+        "the service mesh has no proxies. Discovery for gRPC and Envoy has the port ports.xds",
     ),
     (
         "non_voting_server read_replica segment partition license_path dns_config.prefer_namespace autopilot. \

@@ -77,6 +77,8 @@ pub struct Config {
     pub http_listen: Vec<Listen>,
     /// The listen addresses for HTTPS. Empty if it is off.
     pub https_listen: Vec<SocketAddr>,
+    /// The listen addresses for gRPC programs and Envoy. Empty if xDS is off.
+    pub(crate) xds_listen: Vec<XdsListen>,
     /// Certificates, and which connections need them.
     pub tls: Tls,
 
@@ -169,6 +171,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether a listener has the settings of `tls.https`.
+    pub(crate) fn serves_tls(&self) -> bool {
+        !self.https_listen.is_empty() || self.xds_listen.iter().any(|it| it.has_tls)
+    }
+
     /// Returns the keys whose new values in `newer` need a restart to take effect.
     pub fn needing_restart(&self, newer: &Self) -> Vec<&'static str> {
         let paths: BTreeSet<_> = self.fixed.keys().chain(newer.fixed.keys()).copied().collect();
@@ -197,6 +204,19 @@ pub enum Listen {
     Tcp(SocketAddr),
     /// The path of a Unix socket.
     Unix(PathBuf),
+}
+
+/// A listen address for xDS.
+#[derive(Clone, Debug)]
+pub(crate) struct XdsListen {
+    pub(crate) address: Listen,
+    pub(crate) has_tls: bool,
+}
+
+impl XdsListen {
+    pub(crate) const fn plain(address: Listen) -> Self {
+        Self { address, has_tls: false }
+    }
 }
 
 /// The port numbers. `None` means that a listener is off.

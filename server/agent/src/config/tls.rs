@@ -10,7 +10,7 @@ use tribune_io::tls::{self, Files};
 use super::check::Checker;
 use super::key;
 use super::merge::Settings;
-use super::runtime::Config;
+use super::runtime::{Config, Listen};
 use super::schema::Setting;
 
 /// The settings of TLS.
@@ -135,9 +135,19 @@ impl Checker<'_> {
             is_secure || it.files.ca_file.is_some() || it.files.ca_path.is_some()
         };
         let has_certificate = |it: &tls::Settings| is_issued || it.files.cert_file.is_some();
-        let serves_https = !config.https_listen.is_empty();
+        let has_plain_http = config.http_listen.iter().any(|it| matches!(it, Listen::Tcp(_)));
+        for xds in &mut config.xds_listen {
+            // A program on this machine needs no TLS for xDS if it needs none for the same data over HTTP.
+            let Listen::Tcp(address) = xds.address else { continue };
+            let is_exempt = address.ip().is_loopback() && has_plain_http;
+            xds.has_tls = self.flag("xds_tls", has_certificate(https) && !is_exempt);
+        }
+        if config.xds_listen.iter().any(|it| it.has_tls) && !has_certificate(https) {
+            self.report("xds_tls", "xds_tls needs cert_file and key_file, or secure");
+        }
+        let serves_https = config.serves_tls();
         // The test servers of client libraries set the port without a certificate.
-        if serves_https && !has_certificate(https) {
+        if !config.https_listen.is_empty() && !has_certificate(https) {
             self.warn("ports.https stays closed, because HTTPS needs cert_file and key_file");
             config.https_listen.clear();
         }
@@ -201,7 +211,7 @@ impl Checker<'_> {
     fn check_certificates(&mut self, config: &Config) {
         let Tls { rpc, https, .. } = &config.tls;
         let served = config.server.then_some((&*config.datacenter, &*config.dns.domain));
-        let has_own_https = !config.https_listen.is_empty() && https.files != rpc.files;
+        let has_own_https = config.serves_tls() && https.files != rpc.files;
         let listeners = [Some(("internal_rpc", rpc)), has_own_https.then_some(("https", https))];
         for (group, settings) in listeners.into_iter().flatten() {
             let Some(file) = &settings.files.cert_file else { continue };

@@ -5,7 +5,7 @@ use tribune_local::LocalServices;
 use tribune_state::Check;
 use tribune_state::catalog::{SERVERS_SERVICE, is_reserved_check};
 
-use super::{AgentCall, ServiceRead};
+use super::{AgentCall, ServiceRead, XdsList};
 
 impl AgentCall {
     /// The id of the service whose rows the call changes, or the empty one for checks of the node. Registrations
@@ -39,7 +39,9 @@ impl AgentCall {
         };
         match self {
             Self::Members { .. } | Self::Services { .. } | Self::Checks { .. } => {}
-            Self::Itself { .. }
+            Self::Xds { list: XdsList::Listeners, .. } => {}
+            Self::Xds { list: XdsList::Clients, .. }
+            | Self::Itself { .. }
             | Self::Containers { .. }
             | Self::Version { .. }
             | Self::Metrics(_)

@@ -113,6 +113,7 @@ pub fn perform_within(
         AgentCall::Metrics(_)
         | AgentCall::Log(_)
         | AgentCall::Host { .. }
+        | AgentCall::Xds { .. }
         | AgentCall::Diagnose { .. } => {
             read(Error::not_found("this agent does not run in a process of its own").into())
         }

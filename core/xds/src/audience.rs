@@ -1,0 +1,276 @@
+//! The streams with one token, and what they share: the names that they follow, and the feeds for these names.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_base::bug;
+use tribune_base::secret::Secret;
+use tribune_base::time::Instant;
+
+use crate::balance::{self, Locality, Tier};
+use crate::discovery::{Cx, Output, StreamId};
+use crate::entries::ENTRY_KINDS;
+use crate::feed::{Feed, Next};
+use crate::instances::Instances;
+use crate::name::{self, Name};
+use crate::request::shortened;
+use crate::resource;
+use crate::route::{Policy, Route, Target};
+use crate::source::{Failure, Query, Reading, Rows, Source};
+
+#[derive(Debug)]
+pub(crate) struct Audience {
+    token: Option<Secret>,
+    /// The address of the newest stream.
+    pub(crate) client: SocketAddr,
+    pub(crate) stream_count: usize,
+    /// When the last stream has ended.
+    pub(crate) idle_since: Instant,
+    names: BTreeMap<Arc<str>, Followed>,
+    /// Those of the entries always run, so they also notice when the token ends or returns.
+    feeds: BTreeMap<Source, Feed>,
+    /// Why the token may read nothing, while that is so.
+    revocation: Option<String>,
+}
+
+/// A name that streams follow.
+#[derive(Debug, Default)]
+pub(crate) struct Followed {
+    pub(crate) streams: BTreeSet<StreamId>,
+    /// The encoded endpoints. `None`: they have never been known.
+    pub(crate) resource: Option<Bytes>,
+    pub(crate) endpoint_count: usize,
+    pub(crate) problems: BTreeSet<String>,
+    /// `None` while the entries are unknown.
+    route: Option<Route>,
+}
+
+impl Audience {
+    pub(crate) fn new(cx: &mut Cx, token: Option<Secret>, client: SocketAddr) -> Self {
+        let mut this = Self {
+            token,
+            client,
+            stream_count: 0,
+            idle_since: Instant::START,
+            names: BTreeMap::new(),
+            feeds: BTreeMap::new(),
+            revocation: None,
+        };
+        ENTRY_KINDS.into_iter().for_each(|it| this.ask(cx, Source::Entries(it), Next::default()));
+        this
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Followed> {
+        self.names.get(name)
+    }
+
+    /// Adds a stream to a name. Returns the name as all its streams share it.
+    pub(crate) fn follow(&mut self, cx: &mut Cx, stream: StreamId, name: &str) -> Arc<str> {
+        let shared = self.names.get_key_value(name).map(|it| Arc::clone(it.0));
+        let (is_new, name) = (shared.is_none(), shared.unwrap_or_else(|| name.into()));
+        self.names.entry(Arc::clone(&name)).or_default().streams.insert(stream);
+        if is_new {
+            self.reroute(cx, &name);
+        }
+        name
+    }
+
+    pub(crate) fn unfollow(&mut self, cx: &mut Cx, stream: StreamId, name: &Arc<str>) {
+        let Some(followed) = self.names.get_mut(name) else { return };
+        followed.streams.remove(&stream);
+        if followed.streams.is_empty() {
+            self.set_route(cx, name, None);
+            self.names.remove(name);
+        }
+    }
+
+    /// Ends all queries.
+    pub(crate) fn close(self, cx: &mut Cx) {
+        cx.outputs.extend(self.feeds.values().map(|it| Output::Cancel(it.query)));
+    }
+
+    pub(crate) fn on_reading(&mut self, cx: &mut Cx, Reading { id, source, result, .. }: Reading) {
+        if self.feeds.get(&source).is_none_or(|it| it.query != id) {
+            return;
+        }
+        let is_entries = matches!(source, Source::Entries(_));
+        let revocation = match &result {
+            Err(Failure::Revoked(text)) if !bug!(P03) => Some(text.clone()),
+            Ok(_) if is_entries => None,
+            Ok(_) | Err(_) => self.revocation.clone(),
+        };
+        let feed = self.feeds.entry(source.clone()).or_default();
+        let (next, is_changed) = feed.on_result(result);
+        let names =
+            if is_changed { Vec::from_iter(feed.names.iter().cloned()) } else { Vec::new() };
+        self.ask(cx, source, next);
+        if revocation.is_some() && self.revocation.is_none() {
+            self.forget_entries(cx);
+        }
+        if revocation != self.revocation || is_entries && is_changed {
+            self.revocation = revocation;
+            Vec::from_iter(self.names.keys().cloned()).iter().for_each(|it| self.reroute(cx, it));
+        } else {
+            names.iter().for_each(|it| self.refresh(cx, it));
+        }
+    }
+
+    /// Starts the feeds of the entries anew. A blocking query would not show that the token is valid again.
+    fn forget_entries(&mut self, cx: &mut Cx) {
+        for source in ENTRY_KINDS.map(Source::Entries) {
+            let Some(feed) = self.feeds.get_mut(&source) else { continue };
+            cx.outputs.push_back(Output::Cancel(feed.query));
+            let (next, _) = feed.on_result(Err(Failure::Revoked("the token was refused".into())));
+            self.ask(cx, source, next);
+        }
+    }
+
+    fn ask(&mut self, cx: &mut Cx, source: Source, next: Next) {
+        let (id, (path, parameters)) = (cx.next_query(), source.target());
+        self.feeds.entry(source.clone()).or_default().query = id;
+        let (client, token, pause) = (self.client, self.token.clone(), next.pause);
+        let parameters = parameters + &next.parameters;
+        let query = Query { id, pause, client, token, source, path, parameters };
+        cx.outputs.push_back(Output::Ask(Box::new(query)));
+    }
+
+    /// `None`: some entries are unknown.
+    pub(crate) fn policy(&self) -> Option<Policy<'_>> {
+        let [first, second, third] =
+            ENTRY_KINDS.map(|kind| match &self.feeds.get(&Source::Entries(kind))?.rows {
+                Some(Rows::Entries(entries)) => Some(entries),
+                Some(Rows::Instances(_)) | None => None,
+            });
+        Some([first?, second?, third?])
+    }
+
+    fn reroute(&mut self, cx: &mut Cx, name: &Arc<str>) {
+        let nowhere = |problem| Route { splits: Vec::new(), problems: [problem].into() };
+        let route = match (self.revocation.clone(), name::parse(name, &cx.zone)) {
+            (Some(problem), _) | (None, Err(problem)) => Some(nowhere(problem)),
+            (None, Ok(Name::Exact(selection))) => Some(Route::to(selection)),
+            (None, Ok(Name::Service(service))) => {
+                self.policy().map(|it| Route::of(&service, it, &cx.zone.datacenter))
+            }
+        };
+        self.set_route(cx, name, route);
+        self.refresh(cx, name);
+    }
+
+    /// Starts the feeds that a route needs, and ends those that no route needs any more.
+    fn set_route(&mut self, cx: &mut Cx, name: &Arc<str>, route: Option<Route>) {
+        let sources = |route: &Option<Route>| -> BTreeSet<_> {
+            route.iter().flat_map(Route::targets).map(source_of).collect()
+        };
+        let Some(followed) = self.names.get_mut(name) else { return };
+        let (before, after) = (sources(&followed.route), sources(&route));
+        followed.route = route;
+        for source in after.difference(&before) {
+            if !self.feeds.contains_key(source) {
+                self.ask(cx, source.clone(), Next::default());
+            }
+            self.feeds.entry(source.clone()).or_default().names.insert(Arc::clone(name));
+        }
+        for source in before.difference(&after) {
+            let Some(feed) = self.feeds.get_mut(source) else { continue };
+            feed.names.remove(name);
+            if feed.names.is_empty() {
+                cx.outputs.push_back(Output::Cancel(feed.query));
+                self.feeds.remove(source);
+            }
+        }
+    }
+
+    /// Makes the endpoints of a name anew, and reports what has changed.
+    fn refresh(&mut self, cx: &mut Cx, name: &Arc<str>) {
+        let route = self.names.get(name).and_then(|it| it.route.as_ref());
+        let (problems, localities) =
+            (self.problems(route), route.and_then(|it| self.localities(it)));
+        let Some(followed) = self.names.get_mut(name) else { return };
+        for problem in problems.difference(&followed.problems) {
+            let (subject, problem) = (format!("the name {}", shortened(name)), problem.clone());
+            cx.outputs.push_back(Output::Warn { subject, problem });
+        }
+        followed.problems = problems;
+        let Some(localities) = localities else { return };
+        followed.endpoint_count = localities.iter().map(|it| it.endpoints.len()).sum();
+        let resource = Some(resource::endpoints(name, localities));
+        if resource != followed.resource {
+            followed.resource = resource;
+            cx.changed.push(Arc::clone(name));
+        }
+    }
+
+    fn problems(&self, route: Option<&Route>) -> BTreeSet<String> {
+        let Some(route) = route else {
+            let error = ENTRY_KINDS
+                .iter()
+                .find_map(|it| self.feeds.get(&Source::Entries(it))?.error.as_ref());
+            return error
+                .iter()
+                .map(|it| format!("the configuration entries cannot be read: {it}"))
+                .collect();
+        };
+        let mut problems = route.problems.clone();
+        for target in route.targets() {
+            let (label, (instances, error)) = (&target.label, self.state_of(target));
+            problems.extend(error.map(|it| format!("{label} cannot be read: {it}")));
+            problems.extend(
+                instances.iter().flat_map(|it| &it.problems).map(|it| format!("{label}: {it}")),
+            );
+        }
+        problems
+    }
+
+    /// `None`: the endpoints are unknown, so clients keep those that they have.
+    fn localities(&self, route: &Route) -> Option<Vec<Locality>> {
+        let (mut splits, mut is_unknown) = (Vec::new(), false);
+        for (share, targets) in &route.splits {
+            let mut tiers = Vec::new();
+            for target in targets {
+                let is_remote = !target.selection.datacenter.is_empty();
+                match self.state_of(target) {
+                    (Some(instances), error) => {
+                        let tier = tier(target, instances);
+                        let is_doubtful = is_remote && error.is_some();
+                        tiers.extend((!tier.instances.is_empty()).then_some((is_doubtful, tier)));
+                    }
+                    (None, _) if !tiers.is_empty() => {}
+                    // A datacenter that is down must not hold up the others.
+                    (None, Some(_)) if is_remote => is_unknown |= *target == targets[0],
+                    (None, _) => return None,
+                }
+            }
+            // Envoy stays with a priority until it is empty, so a datacenter that does not answer comes last.
+            tiers.sort_by_key(|it| it.0);
+            splits.push((*share, tiers.into_iter().map(|it| it.1).collect()));
+        }
+        Some(balance::localities(&splits)).filter(|it| !it.is_empty() || !is_unknown)
+    }
+
+    /// The last instances of a target, and the error of its last query.
+    fn state_of(&self, target: &Target) -> (Option<&Instances>, Option<&String>) {
+        let Some(feed) = self.feeds.get(&source_of(target)) else { return (None, None) };
+        let instances = if let Some(Rows::Instances(it)) = &feed.rows { Some(it) } else { None };
+        (instances, feed.error.as_ref())
+    }
+
+    /// An estimate of the memory of the names and the feeds, with the tasks of their queries, in bytes.
+    pub(crate) fn memory_len(&self) -> usize {
+        let names =
+            self.names.values().map(|it| (1 << 10) + it.resource.as_ref().map_or(0, Bytes::len));
+        let token_len = self.token.as_ref().map_or(0, |it| it.0.len());
+        names.chain(self.feeds.values().map(|it| (8 << 10) + 3 * token_len + it.rows_len)).sum()
+    }
+}
+
+fn source_of(target: &Target) -> Source {
+    Source::Instances(target.selection.clone())
+}
+
+fn tier<'a>(target: &'a Target, instances: &Instances) -> Tier<'a> {
+    let wanted = instances.usable.iter().filter(|it| it.is_passing || !target.only_passing);
+    Tier { label: &target.label, instances: wanted.map(|it| (it.address, it.weight)).collect() }
+}

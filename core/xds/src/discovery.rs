@@ -1,0 +1,188 @@
+//! The machine: all streams of an agent.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_api::dns;
+use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::{Duration, Instant};
+
+use crate::audience::Audience;
+use crate::request::Request;
+use crate::session::Session;
+use crate::source::{Query, QueryId, Reading};
+use crate::status;
+
+/// The streams of an agent, and the queries for them. After each call, drain [`poll_output`](Self::poll_output). The
+/// machine has no timer: queries return often enough.
+#[derive(Debug)]
+pub struct Discovery {
+    sessions: BTreeMap<StreamId, Session>,
+    /// By their tokens, each with its [`Audience::memory_len`].
+    audiences: BTreeMap<Option<Digest>, (Audience, usize)>,
+    /// Invariant: the sum of these lengths.
+    shared_len: usize,
+    cx: Cx,
+}
+
+/// The shell's number for a stream.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct StreamId(pub u64);
+
+/// What the shell has to do.
+#[derive(Debug)]
+pub enum Output {
+    /// Make this request, and pass its outcome to [`Discovery::on_reading`].
+    Ask(Box<Query>),
+    /// Abandon a query.
+    Cancel(QueryId),
+    /// Call [`Discovery::poll_update`] as soon as the stream has room.
+    Wake(StreamId),
+    /// Tell the operator.
+    Warn {
+        /// A name or a client.
+        subject: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+}
+
+/// What all parts of the machine use.
+#[derive(Debug)]
+pub(crate) struct Cx {
+    /// The datacenter and the domains of names.
+    pub(crate) zone: dns::Config,
+    pub(crate) outputs: VecDeque<Output>,
+    /// The names whose endpoints the current step has changed. A step concerns one audience.
+    pub(crate) changed: Vec<Arc<str>>,
+    last_query: u64,
+}
+
+impl Cx {
+    pub(crate) const fn next_query(&mut self) -> QueryId {
+        self.last_query += 1;
+        QueryId(self.last_query)
+    }
+}
+
+impl Discovery {
+    /// A machine without streams, at an agent with these settings for DNS.
+    pub const fn new(zone: dns::Config) -> Self {
+        let cx = Cx { zone, outputs: VecDeque::new(), changed: Vec::new(), last_query: 0 };
+        Self { sessions: BTreeMap::new(), audiences: BTreeMap::new(), shared_len: 0, cx }
+    }
+
+    /// Takes a request of the `client` at this address. The first one opens the stream, whose token is that of its
+    /// `header`, or else that of the request. Call [`poll_update`](Self::poll_update) afterwards.
+    pub fn on_request(
+        &mut self,
+        now: Instant,
+        stream: StreamId,
+        (client, header): (SocketAddr, Option<&Secret>),
+        request: Request,
+    ) {
+        let session = self.sessions.entry(stream).or_insert_with(|| {
+            let token = header.or(request.token.as_ref());
+            let key = token.map(Secret::digest);
+            let new = || (Audience::new(&mut self.cx, token.cloned(), client), 0);
+            let (audience, _) = self.audiences.entry(key).or_insert_with(new);
+            (audience.client, audience.stream_count) = (client, audience.stream_count + 1);
+            Session::new(stream, key, client, &request)
+        });
+        let token = session.token;
+        if let Some((audience, _)) = self.audiences.get_mut(&token) {
+            session.on_request(&mut self.cx, audience, now, request);
+        }
+        self.finish(token);
+    }
+
+    /// The next message for a stream. Call this only when the earlier ones have left, so that a slow client gets
+    /// only the newest state.
+    pub fn poll_update(&mut self, stream: StreamId) -> Option<Bytes> {
+        let session = self.sessions.get_mut(&stream)?;
+        session.poll_update(&self.audiences.get(&session.token)?.0)
+    }
+
+    /// A stream has ended. The entries of its token stay current for a while, as the views of its services do. So a
+    /// program can start again while the servers are down.
+    pub fn close(&mut self, now: Instant, stream: StreamId) {
+        let Some(session) = self.sessions.remove(&stream) else { return };
+        let token = session.token;
+        let Some((audience, _)) = self.audiences.get_mut(&token) else { return };
+        session.close(&mut self.cx, audience);
+        (audience.stream_count, audience.idle_since) = (audience.stream_count - 1, now);
+        let is_idle = audience.stream_count == 0;
+        self.finish(token);
+        if is_idle {
+            let idle = self.audiences.iter().filter(|it| it.1.0.stream_count == 0);
+            if IDLE_COUNT_MAX < idle.clone().count()
+                && let Some((oldest, _)) = idle.min_by_key(|it| it.1.0.idle_since)
+            {
+                self.remove(*oldest);
+            }
+        }
+    }
+
+    /// A query has ended.
+    pub fn on_reading(&mut self, now: Instant, reading: Reading) {
+        let (token, is_answered) = (reading.token, reading.result.is_ok());
+        let Some((audience, _)) = self.audiences.get_mut(&token) else { return };
+        if audience.stream_count == 0 && is_answered && audience.idle_since + IDLE_MAX <= now {
+            return self.remove(token);
+        }
+        audience.on_reading(&mut self.cx, reading);
+        self.finish(token);
+    }
+
+    /// Ends a step that has concerned the audience with this token.
+    fn finish(&mut self, token: Option<Digest>) {
+        let Some((audience, len)) = self.audiences.get_mut(&token) else { return };
+        for name in self.cx.changed.drain(..) {
+            for stream in audience.get(&name).iter().flat_map(|it| &it.streams) {
+                self.sessions.get_mut(stream).into_iter().for_each(|it| it.on_change(&name));
+                self.cx.outputs.push_back(Output::Wake(*stream));
+            }
+        }
+        let before = std::mem::replace(len, audience.memory_len());
+        self.shared_len = self.shared_len - before + *len;
+        if audience.stream_count == 0 && audience.policy().is_none() {
+            self.remove(token);
+        }
+    }
+
+    fn remove(&mut self, token: Option<Digest>) {
+        if let Some((audience, len)) = self.audiences.remove(&token) {
+            self.shared_len -= len;
+            audience.close(&mut self.cx);
+        }
+    }
+
+    /// The next thing to do.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.cx.outputs.pop_front()
+    }
+
+    /// An estimate of the memory of one stream, in bytes.
+    pub fn stream_len(&self, stream: StreamId) -> usize {
+        self.sessions.get(&stream).map_or(0, Session::memory_len)
+    }
+
+    /// An estimate of the memory that the streams share, in bytes.
+    pub const fn shared_len(&self) -> usize {
+        self.shared_len
+    }
+
+    /// The streams, in the order of their numbers.
+    pub fn clients(&self) -> Vec<status::Client> {
+        let status = |it: &Session| Some(it.status(&self.audiences.get(&it.token)?.0));
+        self.sessions.values().filter_map(status).collect()
+    }
+}
+
+/// For how long the entries of a token without streams stay current, unless the servers are down.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
+
+/// How many such tokens there may be. Each has a blocking query at a server for each kind of entry.
+const IDLE_COUNT_MAX: usize = 64;

@@ -1,0 +1,83 @@
+//! The names that clients dial. They are those of DNS, whose end may be left out.
+//!
+//! ```text
+//!   web    v2.web    web.service.dc2    v2.web.service.dc2.consul
+//! ```
+
+use tribune_api::dns::Config;
+use tribune_api::dns::name::{self, Lookup};
+
+use crate::source::Selection;
+
+/// What a name asks for.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum Name {
+    /// A service, as its splitter and its resolver direct.
+    Service(String),
+    /// The instances with a tag or in a datacenter. No entry applies to them.
+    Exact(Selection),
+}
+
+/// Upper and lower case are equal. A port at the end has no meaning, but many programs insist on one.
+///
+/// # Errors
+///
+/// The name is none of a service.
+pub(crate) fn parse(name: &str, zone: &Config) -> Result<Name, String> {
+    let port = name.rsplit_once(':').filter(|it| it.1.parse::<u16>().is_ok());
+    let name = port.map_or(name, |it| it.0).trim_end_matches('.').to_ascii_lowercase();
+    let domain = &zone.domain;
+    for full in [name.clone(), format!("{name}.{domain}"), format!("{name}.service.{domain}")] {
+        let Ok(parsed) = name::parse(&full, zone) else { continue };
+        match parsed.lookup {
+            Lookup::Service { name, tag } | Lookup::Location { name, tag } if !name.is_empty() => {
+                let service = name.to_owned();
+                if tag.is_none() && parsed.datacenter.is_none() {
+                    return Ok(Name::Service(service));
+                }
+                let datacenter = parsed.datacenter.filter(|it| *it != zone.datacenter);
+                return Ok(Name::Exact(Selection {
+                    service,
+                    tag: tag.unwrap_or_default().to_owned(),
+                    filter: String::new(),
+                    datacenter: datacenter.unwrap_or_default().to_owned(),
+                }));
+            }
+            Lookup::Mesh(..) | Lookup::Node(_) | Lookup::PreparedQuery(_) if full == name => break,
+            Lookup::Apex
+            | Lookup::Inner
+            | Lookup::Service { .. }
+            | Lookup::Location { .. }
+            | Lookup::Mesh(..)
+            | Lookup::Node(_)
+            | Lookup::Address(_)
+            | Lookup::PreparedQuery(_)
+            | Lookup::Reverse(_) => {}
+        }
+    }
+    Err("this is not the name of a service: use SERVICE, TAG.SERVICE or SERVICE.service.DATACENTER"
+        .into())
+}
+
+#[test]
+fn names_are_those_of_dns_with_or_without_their_end() {
+    let parsed = |name| match parse(name, &Config::new("dc1")) {
+        Ok(Name::Service(service)) => service,
+        Ok(Name::Exact(it)) => format!("{}|{}|{}", it.tag, it.service, it.datacenter),
+        Err(_) => "-".to_owned(),
+    };
+    for (names, expected) in [
+        ("web Web web:443 web.service web.service.consul. _web._tcp.service.consul", "web"),
+        ("v2.web v2.web.service.consul v2.web.service.dc1 _web._v2.service.consul", "v2|web|"),
+        ("1.2.web", "1.2|web|"),
+        ("web.service.dc2 web.service.dc2.consul web.service.dc2.dc.consul", "|web|dc2"),
+        ("web.service.dc1", "|web|"),
+        ("consul", "consul"),
+        ("service", "service"),
+        ("node", "node"),
+        ("grpc.query", "grpc|query|"),
+        (". :80 db.query.consul n1.node.consul web.connect.consul", "-"),
+    ] {
+        names.split(' ').for_each(|name| assert_eq!(parsed(name), expected, "{name}"));
+    }
+}

@@ -1,0 +1,100 @@
+//! Encodes the three resources of a name.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::balance::Locality;
+use crate::proto::{self, Any};
+
+/// The kinds of resources, in the order in which gRPC asks for them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Kind {
+    /// Leads from a name to its cluster.
+    Listener,
+    /// Leads to the endpoints.
+    Cluster,
+    /// The addresses, with their weights and priorities.
+    Endpoints,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 3] = [Self::Listener, Self::Cluster, Self::Endpoints];
+
+    pub(crate) const fn url(self) -> &'static str {
+        match self {
+            Self::Listener => "type.googleapis.com/envoy.config.listener.v3.Listener",
+            Self::Cluster => "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+            Self::Endpoints => "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
+        }
+    }
+
+    pub(crate) fn of(url: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.url() == url)
+    }
+}
+
+/// The message with these resources.
+pub(crate) fn update(kind: Kind, nonce: u64, resources: Vec<Bytes>) -> Bytes {
+    let any = |value| Any { type_url: kind.url().to_owned(), value };
+    proto::framed(&proto::DiscoveryResponse {
+        version_info: nonce.to_string(),
+        resources: resources.into_iter().map(any).collect(),
+        type_url: kind.url().to_owned(),
+        nonce: nonce.to_string(),
+    })
+}
+
+/// A listener that sends all calls to the cluster with the same name.
+pub(crate) fn listener(name: &str) -> Bytes {
+    let route = proto::Route {
+        r#match: proto::RouteMatch { prefix: Some(String::new()) },
+        route: proto::RouteAction { cluster: name.to_owned() },
+    };
+    let host =
+        proto::VirtualHost { name: "all".into(), domains: vec!["*".into()], routes: vec![route] };
+    let router = Any { type_url: ROUTER.to_owned(), value: Bytes::new() };
+    let manager = proto::HttpConnectionManager {
+        route_config: proto::RouteConfiguration { virtual_hosts: vec![host] },
+        http_filters: vec![proto::HttpFilter { name: "router".into(), typed_config: router }],
+    };
+    let api_listener = Any { type_url: MANAGER.to_owned(), value: manager.encode_to_vec().into() };
+    let api_listener = proto::ApiListener { api_listener };
+    proto::Listener { name: name.to_owned(), api_listener }.encode_to_vec().into()
+}
+
+/// A cluster whose endpoints have the same name, and come over the same stream.
+pub(crate) fn cluster(name: &str) -> Bytes {
+    let eds_config = proto::ConfigSource { ads: (), resource_api_version: proto::V3 };
+    let eds_cluster_config = proto::EdsClusterConfig { eds_config };
+    let cluster = proto::Cluster { name: name.to_owned(), r#type: proto::EDS, eds_cluster_config };
+    cluster.encode_to_vec().into()
+}
+
+/// gRPC obeys only the weights of localities, and Envoy by default only those of endpoints. So both are set.
+pub(crate) fn endpoints(name: &str, localities: Vec<Locality>) -> Bytes {
+    let locality = |Locality { name, priority, endpoints }| {
+        let weight = endpoints.iter().fold(0_u32, |sum, it| sum.saturating_add(it.1));
+        let endpoints = endpoints.into_iter().map(|(address, weight)| {
+            let socket_address = proto::SocketAddress {
+                address: address.ip().to_string(),
+                port_value: address.port().into(),
+            };
+            proto::LbEndpoint {
+                endpoint: proto::Endpoint { address: proto::Address { socket_address } },
+                health_status: proto::HEALTHY,
+                load_balancing_weight: weight,
+            }
+        });
+        proto::LocalityLbEndpoints {
+            locality: proto::Locality { zone: name },
+            lb_endpoints: endpoints.collect(),
+            load_balancing_weight: weight,
+            priority,
+        }
+    };
+    let endpoints = localities.into_iter().map(locality).collect();
+    proto::ClusterLoadAssignment { cluster_name: name.to_owned(), endpoints }.encode_to_vec().into()
+}
+
+const MANAGER: &str = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router";

@@ -1,0 +1,284 @@
+//! The protocol of one stream: which resources its client wants, which it lacks, and which it has confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_base::bug;
+use tribune_base::secret::Digest;
+use tribune_base::time::{Duration, Instant};
+
+use crate::audience::Audience;
+use crate::discovery::{Cx, Output, StreamId};
+use crate::request::Request;
+use crate::resource::{self, Kind};
+use crate::status::{self, State};
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    stream: StreamId,
+    /// The key of its audience.
+    pub(crate) token: Option<Digest>,
+    address: SocketAddr,
+    id: String,
+    program: String,
+    /// One for each [`Kind`].
+    subscriptions: [Subscription; Kind::ALL.len()],
+    /// The nonce of the last update.
+    nonce: u64,
+    rejections: u64,
+    /// What the client has asked for and does not get.
+    problems: BTreeSet<String>,
+}
+
+/// The resources of one kind.
+#[derive(Debug, Default)]
+struct Subscription {
+    names: BTreeMap<Arc<str>, Progress>,
+    /// The names whose newest resources the client lacks.
+    due: BTreeSet<Arc<str>>,
+    /// Whether the client waits for a list of all resources. It gets an empty one.
+    wants_all: bool,
+    /// The nonce of the last update of this kind.
+    nonce: Option<u64>,
+    /// Whether the client has yet to confirm or reject that update.
+    is_open: bool,
+    /// When the client has last asked for resources that it had.
+    repeated_at: Option<Instant>,
+}
+
+#[derive(Clone, Debug)]
+enum Progress {
+    Waiting,
+    Sent,
+    Accepted,
+    Rejected(Arc<str>),
+}
+
+impl Session {
+    pub(crate) fn new(
+        stream: StreamId,
+        token: Option<Digest>,
+        address: SocketAddr,
+        first: &Request,
+    ) -> Self {
+        Self {
+            stream,
+            token,
+            address,
+            id: first.id.clone(),
+            program: first.program.clone(),
+            subscriptions: Default::default(),
+            nonce: 0,
+            rejections: 0,
+            problems: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn on_request(
+        &mut self,
+        cx: &mut Cx,
+        audience: &mut Audience,
+        now: Instant,
+        mut request: Request,
+    ) {
+        let Some(kind) = Kind::of(&request.type_url) else {
+            let problem = format!(
+                "it asks for {:?}, but only listeners, clusters and endpoints are served",
+                request.type_url
+            );
+            return self.report(cx, problem);
+        };
+        let is_first = self.subscriptions[kind as usize].nonce.is_none();
+        if kind != Kind::Endpoints && is_first && request.names.iter().all(|it| it == "*") {
+            self.subscriptions[kind as usize].wants_all = true;
+            self.report(cx, ALL.to_owned());
+        }
+        if request.names.iter().any(|it| NAME_LEN_MAX < it.len()) {
+            self.report(cx, format!("it asks for a name that is longer than {NAME_LEN_MAX} bytes"));
+        }
+        request.names.retain(|it| it != "*" && it.len() <= NAME_LEN_MAX);
+        let is_changed = self.subscribe(cx, audience, kind, &request.names);
+        let subscription = &mut self.subscriptions[kind as usize];
+        if request.nonce != subscription.nonce {
+            return;
+        }
+        if std::mem::take(&mut subscription.is_open) {
+            subscription.settle(request.rejection.as_deref());
+            if let Some(reason) = request.rejection {
+                self.rejections += 1;
+                self.warn(cx, format!("it has rejected an update: {reason}"));
+            }
+        } else if !is_changed && request.rejection.is_none() {
+            subscription.repeat(now);
+        }
+    }
+
+    /// Replaces the names of a kind. Returns whether they differ.
+    fn subscribe(
+        &mut self,
+        cx: &mut Cx,
+        audience: &mut Audience,
+        kind: Kind,
+        names: &[String],
+    ) -> bool {
+        let subscription = &mut self.subscriptions[kind as usize];
+        if subscription.names.keys().map(|it| &**it).eq(names) {
+            return false;
+        }
+        let mut before = std::mem::take(&mut subscription.names);
+        for name in names {
+            let (name, progress) = before.remove_entry(name.as_str()).unwrap_or_else(|| {
+                let shared = match kind {
+                    Kind::Endpoints => audience.follow(cx, self.stream, name),
+                    Kind::Listener | Kind::Cluster => name.as_str().into(),
+                };
+                subscription.due.insert(Arc::clone(&shared));
+                (shared, Progress::Waiting)
+            });
+            subscription.names.insert(name, progress);
+        }
+        for name in before.keys() {
+            subscription.due.remove(name);
+            if kind == Kind::Endpoints {
+                audience.unfollow(cx, self.stream, name);
+            }
+        }
+        true
+    }
+
+    pub(crate) fn close(mut self, cx: &mut Cx, audience: &mut Audience) {
+        self.subscribe(cx, audience, Kind::Endpoints, &[]);
+    }
+
+    /// The endpoints of a name have changed.
+    pub(crate) fn on_change(&mut self, name: &Arc<str>) {
+        let subscription = &mut self.subscriptions[Kind::Endpoints as usize];
+        if !(subscription.is_open && bug!(P01)) {
+            subscription.due.insert(Arc::clone(name));
+        }
+    }
+
+    pub(crate) fn poll_update(&mut self, audience: &Audience) -> Option<Bytes> {
+        Kind::ALL.into_iter().find_map(|kind| {
+            let subscription = &mut self.subscriptions[kind as usize];
+            let resources = subscription.take_due(kind, audience)?;
+            self.nonce += 1;
+            (subscription.nonce, subscription.is_open) = (Some(self.nonce), true);
+            Some(resource::update(kind, self.nonce, resources))
+        })
+    }
+
+    fn report(&mut self, cx: &mut Cx, problem: String) {
+        if self.problems.len() < PROBLEMS_MAX && self.problems.insert(problem.clone()) {
+            self.warn(cx, problem);
+        }
+    }
+
+    fn warn(&self, cx: &mut Cx, problem: String) {
+        let subject = format!("the client {:?} at {}", self.id, self.address());
+        cx.outputs.push_back(Output::Warn { subject, problem });
+    }
+
+    fn address(&self) -> String {
+        if self.address.port() == 0 { "a Unix socket".to_owned() } else { self.address.to_string() }
+    }
+
+    pub(crate) fn status(&self, audience: &Audience) -> status::Client {
+        let all: BTreeSet<_> = self.subscriptions.iter().flat_map(|it| it.names.keys()).collect();
+        let name = |name: &Arc<str>| {
+            let progress = self.subscriptions.each_ref().map(|it| it.names.get(name));
+            let followed = audience.get(name);
+            let mut problems =
+                Vec::from_iter(followed.iter().flat_map(|it| it.problems.iter().cloned()));
+            let mut state = match progress[Kind::Endpoints as usize] {
+                Some(Progress::Accepted) => State::Accepted,
+                Some(Progress::Sent) => State::Sent,
+                Some(Progress::Waiting | Progress::Rejected(_)) | None => State::Waiting,
+            };
+            for progress in progress {
+                if let Some(Progress::Rejected(reason)) = progress {
+                    problems.push(format!("the client has rejected the last update: {reason}"));
+                    state = State::Rejected;
+                }
+            }
+            let endpoints = followed.map_or(0, |it| it.endpoint_count);
+            status::Name { name: name.to_string(), state, endpoints, problems }
+        };
+        status::Client {
+            id: self.id.clone(),
+            address: self.address(),
+            program: self.program.clone(),
+            rejections: self.rejections,
+            problems: self.problems.iter().cloned().collect(),
+            names: all.into_iter().map(name).collect(),
+        }
+    }
+
+    /// An estimate of the memory of the session, in bytes.
+    pub(crate) fn memory_len(&self) -> usize {
+        let names = self.subscriptions.iter().flat_map(|it| it.names.keys());
+        (2 << 10) + names.map(|it| 128 + it.len()).sum::<usize>()
+    }
+}
+
+impl Subscription {
+    /// The resources of the next update, if one is due.
+    fn take_due(&mut self, kind: Kind, audience: &Audience) -> Option<Vec<Bytes>> {
+        if self.is_open || self.due.is_empty() && !self.wants_all {
+            return None;
+        }
+        let encode = match kind {
+            Kind::Listener => resource::listener,
+            Kind::Cluster => resource::cluster,
+            Kind::Endpoints => return self.take_endpoints(audience),
+        };
+        // A client deletes each listener and cluster that an update lacks.
+        (self.due, self.wants_all) = (BTreeSet::new(), false);
+        self.names.values_mut().for_each(|it| *it = Progress::Sent);
+        Some(self.names.keys().map(|it| encode(it)).collect())
+    }
+
+    fn take_endpoints(&mut self, audience: &Audience) -> Option<Vec<Bytes>> {
+        let (mut resources, mut len) = (Vec::new(), 0);
+        while len < UPDATE_LEN
+            && let Some(name) = self.due.pop_first()
+        {
+            // Unknown endpoints become due again when they are known.
+            if let Some(resource) = audience.get(&name).and_then(|it| it.resource.clone()) {
+                len += resource.len();
+                resources.push(resource);
+                self.names.insert(name, Progress::Sent);
+            }
+        }
+        Some(resources).filter(|it| !it.is_empty())
+    }
+
+    /// The client has accepted the last update, or has rejected it for this reason.
+    fn settle(&mut self, rejection: Option<&str>) {
+        let outcome = rejection.map_or(Progress::Accepted, |it| Progress::Rejected(it.into()));
+        let sent = self.names.values_mut().filter(|it| matches!(it, Progress::Sent));
+        sent.for_each(|it| *it = outcome.clone());
+    }
+
+    /// When Envoy replaces a cluster, it repeats its request and waits for the endpoints. The pause ends the loop with a
+    /// client that confirms each update twice.
+    fn repeat(&mut self, now: Instant) {
+        if self.repeated_at.is_none_or(|it| it + REPEAT_PAUSE <= now) {
+            self.repeated_at = Some(now);
+            let accepted = self.names.iter().filter(|it| matches!(it.1, Progress::Accepted));
+            self.due.extend(accepted.map(|it| Arc::clone(it.0)));
+        }
+    }
+}
+
+const ALL: &str = "it asks for all listeners or clusters, and gets none. Define them in Envoy, and use ADS only for \
+    their endpoints";
+
+/// An update ends with the resource that brings it to this length. gRPC refuses more than 4 MiB.
+const UPDATE_LEN: usize = 256 << 10;
+
+const NAME_LEN_MAX: usize = 512;
+const PROBLEMS_MAX: usize = 4;
+const REPEAT_PAUSE: Duration = Duration::from_millis(500);

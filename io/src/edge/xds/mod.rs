@@ -1,0 +1,147 @@
+//! Serves gRPC programs and Envoy: runs the [machine](tribune_xds) and its queries. `stream` has the connections.
+
+mod stream;
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tracing::warn;
+use tribune_api::admission::Sender;
+use tribune_api::agent::XdsList;
+use tribune_api::dns;
+use tribune_api::error::Error;
+use tribune_api::http::Response;
+use tribune_api::memory::Purpose;
+use tribune_core::Answer;
+use tribune_xds::status::Listener;
+use tribune_xds::{Discovery, Output, Query, QueryId, StreamId};
+
+use super::http::{Api, cached};
+use super::protection::{self, Origin};
+use crate::account::Share;
+use crate::handle::AgentHandle;
+use crate::limit::Connections;
+use crate::throttle::LogThrottle;
+pub use stream::listen;
+
+/// What all listeners for xDS share.
+#[derive(Debug)]
+pub struct Server {
+    api: Arc<Api>,
+    listeners: Vec<Listener>,
+    connections: Connections,
+    state: Mutex<State>,
+    log_throttle: LogThrottle,
+}
+
+#[derive(Debug)]
+struct State {
+    machine: Discovery,
+    streams: BTreeMap<StreamId, Arc<Notify>>,
+    last_stream: u64,
+    queries: BTreeMap<QueryId, AbortHandle>,
+    /// The memory that the streams share.
+    share: Share,
+}
+
+impl Server {
+    /// The server makes its queries at `api`. The agent reports these `listeners` to its clients.
+    pub fn new(api: Arc<Api>, zone: dns::Config, listeners: Vec<Listener>) -> Arc<Self> {
+        let state = Mutex::new(State {
+            machine: Discovery::new(zone),
+            streams: BTreeMap::new(),
+            last_stream: 0,
+            queries: BTreeMap::new(),
+            share: api.agent.protection().account().record(Purpose::Queries, 0),
+        });
+        let (connections, log_throttle) =
+            (api.connections.share(CONNECTIONS_PER_ADDRESS), LogThrottle::default());
+        let this = Arc::new(Self { api, listeners, connections, state, log_throttle });
+        _ = this.api.agent.shared().edge.xds.set(Arc::downgrade(&this));
+        this
+    }
+
+    /// Changes the machine, and executes its outputs.
+    fn step<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
+        let state = &mut *self.lock();
+        let result = change(state);
+        while let Some(output) = state.machine.poll_output() {
+            match output {
+                Output::Ask(query) => {
+                    state.queries.insert(query.id, self.spawn(*query));
+                }
+                Output::Cancel(id) => state.queries.remove(&id).iter().for_each(AbortHandle::abort),
+                Output::Wake(id) => state.streams.get(&id).iter().for_each(|it| it.notify_one()),
+                Output::Warn { subject, problem } => self.warn(&subject, &problem),
+            }
+        }
+        state.share.resize(state.machine.shared_len());
+        result
+    }
+
+    fn spawn(self: &Arc<Self>, query: Query) -> AbortHandle {
+        let this = Arc::clone(self);
+        let task = tokio::spawn(async move {
+            if !query.pause.is_zero() {
+                tokio::time::sleep(query.pause).await;
+            }
+            let (id, agent) = (query.id, &this.api.agent);
+            let response = Box::pin(this.ask(&query)).await.unwrap_or_else(Response::from);
+            let context = Arc::clone(&agent.view().context);
+            let reading = query.read(&response, &context);
+            this.step(|state| {
+                state.queries.remove(&id);
+                state.machine.on_reading(agent.now(), reading);
+            });
+        });
+        task.abort_handle()
+    }
+
+    /// Makes a request in the name of a client, with its limits and the audit log.
+    async fn ask(&self, query: &Query) -> Result<Response, Error> {
+        let (request, agent) = (query.request(), &self.api.agent);
+        let answering = pin!(async {
+            if query.shows_rows() {
+                agent.protection().admission.admit(&request)?;
+            }
+            match cached::whole(&request, &self.api).await? {
+                response if response.status == cached::TOO_LONG => Err(Purpose::Answers.refusal()),
+                response => Ok(Answer::from(response)),
+            }
+        });
+        let sender = Sender { user_agent: Some("xDS"), ..Sender::default() };
+        let origin = Origin::Client(query.client, &sender);
+        Ok(protection::guard(agent, &request, origin, answering).await?.response)
+    }
+
+    fn warn(&self, subject: &str, problem: &str) {
+        if self.log_throttle.is_due(problem) {
+            warn!("{subject}: {problem}");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Answers `/v1/agent/xds`. Without a server, the lists are empty.
+pub(super) fn list(agent: &AgentHandle, list: XdsList, pretty: bool) -> Response {
+    fn json(rows: &[impl serde::Serialize], pretty: bool) -> Response {
+        let text = if pretty { serde_json::to_vec_pretty(rows) } else { serde_json::to_vec(rows) };
+        Response::json(200, text.expect("the rows have only texts and numbers"))
+    }
+    let server = agent.shared().edge.xds.get().and_then(std::sync::Weak::upgrade);
+    match list {
+        XdsList::Listeners => json(server.as_ref().map_or(&[][..], |it| &it.listeners), pretty),
+        XdsList::Clients => {
+            json(&server.map(|it| it.lock().machine.clients()).unwrap_or_default(), pretty)
+        }
+    }
+}
+
+/// All programs of a machine have one address, and gRPC may open a connection for each name.
+const CONNECTIONS_PER_ADDRESS: usize = 4_096;

@@ -1,0 +1,230 @@
+//! `tribune xds`
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use clap::{Args, Subcommand};
+use tribune_client::Endpoint;
+use tribune_xds::bootstrap::{self, Address, Tls};
+use tribune_xds::status::{self, Listener, State};
+use tribune_xds::{ENTRY_KINDS, problems_of};
+
+use super::client::{Client, Reply};
+use super::config::open;
+use super::table;
+use super::target::Target;
+use super::terminal::{Failure, Terminal, describe};
+use crate::text::one_line;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Xds {
+    /// Print the value of `GRPC_XDS_BOOTSTRAP_CONFIG`, or a configuration for Envoy. It contains the token
+    Bootstrap(Bootstrap),
+    /// List the clients of the agent with their names and problems. The exit code is 2 if a name is waiting or rejected
+    Status(Status),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Bootstrap {
+    /// Print a configuration for Envoy, with a cluster for each NAME.
+    #[arg(long)]
+    envoy: bool,
+    /// Names the client in the status. [default: the name of this host]
+    #[arg(long, value_name = "string")]
+    id: Option<String>,
+    /// Where the client reaches the agent: `host:port`, `https://host:port` or `unix:///path`. [default: the address
+    /// that the agent reports]
+    #[arg(long, value_name = "address")]
+    xds_addr: Option<String>,
+    #[command(flatten)]
+    target: Target,
+    /// A name to follow, such as web or v2.web.
+    #[arg(value_name = "NAME")]
+    args: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Status {
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Xds {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Bootstrap(command) => command.run(terminal),
+            Self::Status(command) => command.run(terminal),
+        }
+    }
+}
+
+impl Bootstrap {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        if !self.envoy && !self.args.is_empty() {
+            return Err(Failure::new("Only -envoy takes names. A gRPC program dials xds:///NAME."));
+        }
+        if self.target.datacenter.is_some() {
+            return Err(Failure::new(
+                "A client asks its own agent. For another datacenter, use the name NAME.service.DATACENTER.",
+            ));
+        }
+        let client = open(&self.target, terminal)?;
+        let listener = match &self.xds_addr {
+            Some(text) => {
+                let (tls, plain) = (text.strip_prefix("https://"), text.strip_prefix("http://"));
+                Listener {
+                    address: tls.or(plain).unwrap_or(text).to_owned(),
+                    has_tls: tls.is_some(),
+                }
+            }
+            None => choose(listeners(&client)?, &client.api.endpoint)?,
+        };
+        let address = Address::parse(&listener.address).ok_or_else(|| {
+            format!("{:?} is not host:port, https://host:port or unix:///path", listener.address)
+        })?;
+        let Target { ca_file, client_cert, client_key, .. } = &self.target;
+        let file = |flag: &Option<String>, variable| {
+            let path =
+                flag.as_deref().or_else(|| terminal.env(variable)).filter(|it| !it.is_empty());
+            // The client may have another working directory. Links stay, because a renewal may change them.
+            let path = path.map(std::path::absolute).transpose().map_err(|it| describe(&it))?;
+            Ok::<_, String>(path.map(|it| it.display().to_string()))
+        };
+        let ca_file = file(ca_file, "CONSUL_CACERT")?;
+        let identity =
+            file(client_cert, "CONSUL_CLIENT_CERT")?.zip(file(client_key, "CONSUL_CLIENT_KEY")?);
+        let tls = match ca_file.as_deref() {
+            _ if !listener.has_tls => None,
+            Some(ca_file) => Some(Tls {
+                ca_file,
+                identity: identity.as_ref().map(|(certificate, key)| (&**certificate, &**key)),
+                server_name: Some(client.api.tls.server_name.as_str()).filter(|it| !it.is_empty()),
+            }),
+            None => return Err(format!("{} uses TLS. {NEEDS_AUTHORITY}", listener.address).into()),
+        };
+        if !self.envoy && tls.as_ref().is_some_and(|it| it.server_name.is_some()) {
+            terminal.note(format!("Warning: gRPC ignores -tls-server-name, so the agent's certificate must be valid for {}", listener.address));
+        }
+        let id = self.id.clone().unwrap_or_else(|| crate::config::Host::probe().name);
+        let token = client.api.headers.iter().find(|it| it.0 == "X-Consul-Token");
+        let bootstrap =
+            bootstrap::Bootstrap { address, id: &id, token: token.map(|it| it.1.as_str()), tls };
+        let names = Vec::from_iter(BTreeSet::from_iter(self.args.iter().cloned()));
+        terminal.line(
+            if self.envoy { bootstrap.for_envoy(&names) } else { bootstrap.for_grpc() }.to_string(),
+        );
+        Ok(())
+    }
+}
+
+fn listeners(client: &Client) -> Result<Vec<Listener>, Failure> {
+    let reply = client.get("/v1/agent/xds/listeners", &[]).and_then(Reply::json::<Vec<Listener>>);
+    match reply.map_err(|error| format!("Error asking the agent for its xDS address: {error}"))? {
+        all if all.is_empty() => {
+            Err(Failure::new("This agent serves no xDS. Start it with -xds-port=18000."))
+        }
+        all => Ok(all),
+    }
+}
+
+/// The listener that a program reaches on the same way as this command has reached the API.
+fn choose(listeners: Vec<Listener>, api: &Endpoint) -> Result<Listener, String> {
+    let host = match api {
+        Endpoint::Tcp(address) | Endpoint::Tls(address) => {
+            address.rsplit_once(':').map_or(address.as_str(), |it| it.0).trim_matches(['[', ']'])
+        }
+        Endpoint::Unix(_) | Endpoint::Own => "127.0.0.1",
+    };
+    let is_loopback =
+        |host: &str| host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+    let ranked = listeners.into_iter().filter_map(|mut it| {
+        let rank = match Address::parse(&it.address)? {
+            Address::Tcp(own, port) if own.parse().is_ok_and(|it: IpAddr| it.is_unspecified()) => {
+                it.address = if host.contains(':') {
+                    format!("[{host}]:{port}")
+                } else {
+                    format!("{host}:{port}")
+                };
+                1
+            }
+            Address::Tcp(own, _) if own == host => 1,
+            Address::Tcp(own, _) if !is_loopback(own) => 3,
+            Address::Tcp(..) => is_loopback(host).then_some(2)?,
+            Address::Unix(_) => is_loopback(host).then_some(0)?,
+        };
+        Some((rank, it))
+    });
+    let elsewhere = "The agent serves xDS only to its own machine. Run this command there, or name an address with -xds-addr.";
+    ranked.min_by_key(|it| it.0).map(|it| it.1).ok_or_else(|| elsewhere.to_owned())
+}
+
+impl Status {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = open(&self.target, terminal)?;
+        listeners(&client)?;
+        let clients =
+            client.get("/v1/agent/xds/clients", &[]).and_then(Reply::json::<Vec<status::Client>>);
+        let clients = clients.map_err(|error| format!("Error listing the xDS clients: {error}"))?;
+        let (mut rows, mut problems) = (Vec::new(), BTreeSet::new());
+        for status::Client { id, address, program, rejections, problems: own, names } in &clients {
+            let row = |cells: [&str; 3]| {
+                let all = [&**id, address, program].into_iter().chain(cells).map(str::to_owned);
+                all.chain([rejections.to_string()]).collect()
+            };
+            rows.extend(names.is_empty().then(|| row(["-"; 3])));
+            problems.extend(own.iter().map(|it| format!("{id}: {it}")));
+            for it in names {
+                rows.push(row([&it.name, &it.endpoints.to_string(), it.state.name()]));
+                problems
+                    .extend(it.problems.iter().map(|problem| format!("{}: {problem}", it.name)));
+            }
+        }
+        let titles = ["Client", "Address", "Program", "Name", "Endpoints", "State", "Rejections"];
+        terminal.line(table::titled(&titles, rows.into_iter()));
+        problems.iter().for_each(|it| terminal.item(it));
+        let mut states = clients.iter().flat_map(|it| &it.names).map(|it| it.state);
+        if states.any(|it| matches!(it, State::Waiting | State::Rejected)) {
+            Err(Failure::silent(2))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Names what gRPC programs and Envoy do not get of the entries of a service, after the change of one. `entry` is its
+/// kind and its name.
+pub(super) fn warn_of_entries(client: &Client, entry: &str, terminal: &mut Terminal<'_>) {
+    let Some((_, service)) = entry.split_once('/').filter(|it| ENTRY_KINDS.contains(&it.0)) else {
+        return;
+    };
+    let lists =
+        ENTRY_KINDS.map(|kind| client.get(&format!("/v1/config/{kind}"), &[]).and_then(Reply::ok));
+    if let Some(error) = lists.iter().find_map(|it| it.as_ref().err()) {
+        return terminal.note(format!(
+            "Warning: the entries could not be checked for gRPC and Envoy: {error}"
+        ));
+    }
+    let bodies = lists.each_ref().map(|it| it.as_ref().map_or(&[][..], |it| &it.body));
+    for problem in problems_of(service, bodies) {
+        terminal.note(one_line(&format!("Warning: for gRPC and Envoy, {problem}")));
+    }
+}
+
+const NEEDS_AUTHORITY: &str = "Name the file of its authority with -ca-file or CONSUL_CACERT. A secure agent has it in \
+    its data directory, as tls/ca.pem.";
+
+#[test]
+fn the_listener_is_one_that_the_caller_reaches() {
+    let chosen = |all: &str, api: &str| {
+        let all = all.split(' ').map(|it| Listener { address: it.to_owned(), has_tls: false });
+        choose(all.collect(), &Endpoint::parse(api).unwrap())
+            .map(|it| it.address)
+            .unwrap_or_default()
+    };
+    assert_eq!(chosen("unix:///x 127.0.0.1:1 10.0.0.1:1", "localhost:8500"), "unix:///x");
+    assert_eq!(chosen("unix:///x 127.0.0.1:1 10.0.0.1:1", "agent:8500"), "10.0.0.1:1");
+    assert_eq!(chosen("10.0.0.1:1 127.0.0.1:1 127.0.0.2:1", "127.0.0.2:8500"), "127.0.0.2:1");
+    assert_eq!(chosen("0.0.0.0:1", "https://[fd00::1]:8501"), "[fd00::1]:1");
+    assert_eq!(chosen("[::]:1", "unix:///api"), "127.0.0.1:1");
+    assert_eq!(chosen("unix:///x 127.0.0.1:1", "10.0.0.1:8500"), "");
+}

@@ -21,6 +21,7 @@ const NEEDS: &[(&str, &str)] = &[
     ("dig", "command -v dig"),
     ("docker", DOCKER),
     ("faketime", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"),
+    ("grpcio", "PYTHONPATH=../target/grpcio python3 -B -c 'import grpc'"),
     ("haproxy", "command -v haproxy"),
     ("mdbook", "command -v mdbook"),
     ("moto", "test -d ../target/moto/moto"),
@@ -42,6 +43,9 @@ const OLD_BINARY: &str = "old_binary";
 /// Consul is no part of this project, so CI may lack it too.
 const CONSUL: &str = "consul";
 
+/// Neither Debian nor conda-forge has Envoy, so CI may lack it too.
+const ENVOY: &str = "envoy";
+
 fn main() {
     let is_ci = env::var_os("CI").is_some();
     for (need, line) in NEEDS {
@@ -50,8 +54,16 @@ fn main() {
     }
     declare(OLD_BINARY, env::var_os("TRIBUNE_OLD_BINARY").is_some());
     declare(CONSUL, env::var_os("TRIBUNE_CONSUL_BINARY").is_some());
+    declare(ENVOY, env::var_os("TRIBUNE_ENVOY_BINARY").is_some());
 
-    for name in ["CI", "PATH", "TRIBUNE_CONSUL_BINARY", "TRIBUNE_OLD_BINARY", "USER"] {
+    for name in [
+        "CI",
+        "PATH",
+        "TRIBUNE_CONSUL_BINARY",
+        "TRIBUNE_ENVOY_BINARY",
+        "TRIBUNE_OLD_BINARY",
+        "USER",
+    ] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     println!("cargo::rerun-if-changed=build.rs");

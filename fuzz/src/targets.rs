@@ -34,6 +34,7 @@ mod corpus {
     mod wal_recover;
     mod web_form;
     mod words;
+    mod xds;
 }
 
 #[test]

@@ -50,6 +50,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "thiserror",
         ],
     ),
+    ("core/xds", &["api", "base"], &["bytes", "percent-encoding", "prost", "serde", "serde_json"]),
     (
         "core",
         &["acl", "api", "base", "gossip", "local", "raft", "state"],
@@ -57,7 +58,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "io",
-        &["acl", "api", "base", "core", "gossip", "local", "raft", "state", "wal"],
+        &["acl", "api", "base", "core", "gossip", "local", "raft", "state", "wal", "xds"],
         &[
             "aes-gcm",
             "arc-swap",
@@ -99,10 +100,14 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "sim",
-        &["acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "state", "wal"],
+        &[
+            "acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "state",
+            "wal", "xds",
+        ],
         &[
             "bytes",
             "clap",
+            "h2",
             "http-body-util",
             "hyper",
             "hyper-util",
@@ -149,7 +154,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         "server/agent",
         &[
             "acl", "api", "base", "client", "cloud", "core", "gossip", "io", "local", "raft",
-            "state",
+            "state", "xds",
         ],
         &[
             "bytes",
@@ -207,7 +212,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         "server",
         &[
             "agent", "api", "base", "client", "cloud", "core", "delivery", "import", "io", "local",
-            "state",
+            "state", "xds",
         ],
         &[
             "bytes",
@@ -230,7 +235,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         "fuzz",
         &[
             "acl", "agent", "api", "base", "core", "delivery", "gossip", "io", "local", "raft",
-            "server", "state", "wal",
+            "server", "state", "wal", "xds",
         ],
         &[
             "arbitrary",

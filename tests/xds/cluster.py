@@ -10,10 +10,10 @@ MANAGEMENT = os.environ["CONSUL_HTTP_TOKEN"]
 tribune("acl", "policy", "create", "-name=reader", '-rules=service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }')
 
 
-def client_agent(name, ip, *arguments):
-    """Starts an agent, or starts it again. Its xDS port is 18000."""
+def client_agent(name, ip, *arguments, port=18000):
+    """Starts an agent with an xDS port, or starts it again."""
     token = [] if os.path.exists(name) else [f"-join-token={tribune('join-token', 'create')}"]
-    process = agent(name, ip, "-retry-join=127.0.1.1", "-xds-port=18000", *token, *arguments)
+    process = agent(name, ip, "-retry-join=127.0.1.1", f"-xds-port={port}", *token, *arguments)
     eventually(f"{name} reaches the servers", lambda: tribune("kv", "get", f"-http-addr={ip}:8500", "a"))
     return process
 

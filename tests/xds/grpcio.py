@@ -141,12 +141,12 @@ def fails_over_to_another_datacenter():
 
 
 def connects_over_tls_and_a_socket():
-    client_agent("c2", "127.0.0.2", '-hcl=xds_tls = true  addresses { xds = "127.0.0.2 unix://xds.sock" }')
-    eventually("c2 has a socket", lambda: "unix://" in bootstrap(token, host="127.0.0.2"))
+    client_agent("c2", "127.0.0.2", '-hcl=xds_tls = true  addresses { xds = "127.0.0.1 unix://xds.sock" }', port=18001)
+    assert "unix://" in bootstrap(token, host="127.0.0.2")
     assert new_program("shop", bootstrap(token, host="127.0.0.2")) in (9200, 9201)
-    secure = bootstrap(token, "-xds-addr=https://127.0.0.2:18000", "-ca-file=c2/tls/ca.pem")
-    eventually("c2 has a certificate for its address", lambda: new_program("shop", secure) in (9200, 9201), seconds=20)
-    assert new_program("shop", bootstrap(token, "-xds-addr=127.0.0.2:18000")) not in (9200, 9201)
+    secure = bootstrap(token, "-xds-addr=https://localhost:18001", "-ca-file=c2/tls/ca.pem")
+    assert new_program("shop", secure) in (9200, 9201)
+    assert new_program("shop", bootstrap(token, "-xds-addr=127.0.0.1:18001")) not in (9200, 9201)
 
 
 def needs_the_permissions_of_http():

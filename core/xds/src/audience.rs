@@ -217,8 +217,10 @@ impl Audience {
         for target in route.targets() {
             let (label, (instances, error)) = (&target.label, self.state_of(target));
             problems.extend(error.map(|it| format!("{label} cannot be read: {it}")));
+            let label =
+                if route.targets().nth(1).is_some() { format!("{label}: ") } else { String::new() };
             problems.extend(
-                instances.iter().flat_map(|it| &it.problems).map(|it| format!("{label}: {it}")),
+                instances.iter().flat_map(|it| &it.problems).map(|it| format!("{label}{it}")),
             );
         }
         problems

@@ -18,6 +18,7 @@ use tribune_core::{Agent, Config, PoolKind, Restored};
 use tribune_io::clock::Clock;
 use tribune_io::dns::{Catalog, Settings, serve_udp};
 use tribune_io::driver::{Driver, Parts};
+use tribune_io::edge::xds;
 use tribune_io::entropy::Ids;
 use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
@@ -37,6 +38,9 @@ use super::net::TurmoilNet;
 
 /// The HTTP port of simulated agents.
 pub const HTTP_PORT: u16 = 8_500;
+
+/// The port at which client agents serve xDS.
+pub(super) const XDS_PORT: u16 = 18_000;
 
 /// The port for RPC between agents.
 pub const RPC_PORT: u16 = 8_300;
@@ -87,6 +91,11 @@ impl AgentAccess {
     /// Whether the agent is the leader.
     pub fn leads(&self) -> bool {
         self.lock().as_ref().is_some_and(|it| it.view().freshness.leads)
+    }
+
+    /// The newest view, while the agent runs.
+    pub(super) fn view(&self) -> Option<Arc<tribune_core::View>> {
+        self.lock().as_ref().map(|it| Arc::clone(&it.view()))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<AgentHandle>> {
@@ -173,8 +182,14 @@ impl Host {
         if self.is_in_wan() {
             tokio::spawn(join(handle.clone(), PoolKind::Wan, false, self.wan_servers.clone()));
         }
+        let _running = self.serve_clients(handle).await?;
+        Err(driver.run().await.into())
+    }
+
+    /// Serves HTTP, and at a client agent xDS, until the result is dropped.
+    async fn serve_clients(&self, agent: AgentHandle) -> turmoil::Result<watch::Sender<bool>> {
         let api = Arc::new(Api {
-            agent: handle,
+            agent,
             headers: Vec::new(),
             connections: Connections::new(0, 0),
             head_len_max: *http::HEAD_LEN.end(),
@@ -186,9 +201,13 @@ impl Host {
             date: false,
         });
         let listener = self.net.listen(any_address(HTTP_PORT)).await?;
-        let (_running, stop) = watch::channel(false);
-        tokio::spawn(http::listen(listener, api, stop));
-        Err(driver.run().await.into())
+        let (running, stop) = watch::channel(false);
+        tokio::spawn(http::listen(listener, Arc::clone(&api), stop.clone()));
+        if self.client {
+            let server = xds::Server::new(api, dns::Config::new(&self.datacenter), Vec::new());
+            tokio::spawn(xds::listen(self.net.listen(any_address(XDS_PORT)).await?, server, stop));
+        }
+        Ok(running)
     }
 
     /// Crashes the host.

@@ -3,8 +3,8 @@
 //! check their responses.
 //!
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
-//! servers with client agents, [`outage`] a client agent without them, and [`wan`] several datacenters.
-//! [`host`] runs an agent, [`disk`]
+//! servers with client agents, [`outage`] a client agent without them, [`xds`] a gRPC program at a client agent, and
+//! [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
 //! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
 //! [`scenarios`] lists all scenarios by name.
 
@@ -25,6 +25,7 @@ pub mod tap;
 pub mod trace;
 pub mod wan;
 pub mod writer;
+pub mod xds;
 
 /// Returns the simulated time, as a host or a client sees it.
 fn now() -> tribune_base::time::Duration {

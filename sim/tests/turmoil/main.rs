@@ -12,6 +12,7 @@ mod crash;
 mod datacenter;
 mod outage;
 mod wan;
+mod xds;
 
 /// Checks that two runs have the same trace.
 fn assert_repeats(run: impl Fn() -> Outcome) {

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
-use tribune_tests::agent::{binary, scratch, simulator};
+use tribune_tests::agent::{binary, root, scratch, simulator};
 
 use crate::page::{Block, Page};
 
@@ -14,7 +14,7 @@ pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
     let runs = |program: &str| {
         page.blocks().iter().any(|block| match block {
             Block::Commands(text) => {
-                [" ", "\""].iter().any(|end| text.contains(&format!("{program}{end}")))
+                [" ", "\"", ","].iter().any(|end| text.contains(&format!("{program}{end}")))
             }
             Block::Background(_) => READY.contains(program),
             Block::Configuration(_) | Block::Skipped(_) | Block::Shown => false,
@@ -23,6 +23,7 @@ pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
     let programs = [
         ("curl", cfg!(lacks = "curl")),
         ("dig", cfg!(lacks = "dig")),
+        ("import grpc", cfg!(lacks = "grpcio")),
         ("haproxy", cfg!(lacks = "haproxy")),
         ("openssl", cfg!(lacks = "openssl")),
         ("python3", cfg!(lacks = "python3")),
@@ -52,8 +53,9 @@ pub(crate) fn run(page: &Page) {
     if script.contains("-p tribune-sim") {
         symlink(simulator(), dir.join("bin/simulator")).unwrap();
     }
-    let ended = isolated("timeout").args(["300", "bash", "-c", &script]).current_dir(&dir).output();
-    let ended = ended.expect("`timeout` and `bash` are installed");
+    let mut shell = isolated("timeout");
+    shell.args(["300", "bash", "-c", &script]).env("PYTHONPATH", root().join("target/grpcio"));
+    let ended = shell.current_dir(&dir).output().expect("`timeout` and `bash` are installed");
     let mut logs = Command::new("sh");
     let logs = logs.args(["-c", "tail -n 20 *.log data/*.log"]).current_dir(&dir).output().unwrap();
     let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();

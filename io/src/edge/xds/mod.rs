@@ -1,5 +1,6 @@
 //! Serves gRPC programs and Envoy: runs the [machine](tribune_xds) and its queries. `stream` has the connections.
 
+mod authority;
 mod stream;
 
 use std::collections::BTreeMap;

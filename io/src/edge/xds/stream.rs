@@ -22,6 +22,7 @@ use tribune_base::time::Duration;
 use tribune_xds::{Code, End, PATH, Requests, StreamId};
 
 use super::Server;
+use super::authority::with_plain_authority;
 use crate::account::Share;
 use crate::edge::http::ACCEPT_RETRY;
 use crate::net::{Listener, Peer, Stream};
@@ -58,7 +59,11 @@ where
             server.warn(&format!("a connection from {}", from.ip()), problem);
             continue;
         };
-        let serving = serve(Box::pin(stream), from, Arc::clone(&server));
+        let stream: Pin<Box<dyn Stream>> = match from.port() {
+            0 => Box::pin(with_plain_authority(stream)),
+            _ => Box::pin(stream),
+        };
+        let serving = serve(stream, from, Arc::clone(&server));
         tasks.spawn(async move {
             if let Err(error) = serving.await {
                 debug!(%from, %error, "an xDS connection failed");

@@ -1,0 +1,32 @@
+//! A gRPC program at a client agent.
+
+use tribune_sim::turmoil::xds;
+
+use crate::{assert_repeats, for_each_seed};
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn a_program_gets_what_the_view_has() {
+    for_each_seed(20, |seed| assert!(5 < xds::run(seed).acknowledged));
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn equal_seeds_give_equal_runs() {
+    assert_repeats(|| xds::run(2));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn the_planted_bugs_that_keep_old_endpoints_are_caught() {
+    use tribune_base::bug::{self, Bug};
+
+    for (bug, id) in [(Bug::P01, "XD-2"), (Bug::P03, "XD-4")] {
+        let breaks = |seed| {
+            let panicked = std::panic::catch_unwind(|| xds::run(seed)).err();
+            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
+        };
+        assert!(bug::with(bug, || (0..20).any(breaks)), "{bug:?} does not break {id}");
+    }
+}

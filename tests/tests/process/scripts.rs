@@ -1,0 +1,48 @@
+//! The tests that are written in Python, because the stand-in for AWS and the client of gRPC are.
+
+use std::process::Command;
+
+use tribune_tests::agent::{binary, root};
+
+/// Runs a script below `tests` in a network that has only loopback. `packages` is a folder in `target`.
+fn run(script: &str, packages: &str) {
+    let output = Command::new("unshare")
+        .args(["--net", "--mount", "python3", "-Bu"])
+        .arg(root().join("tests").join(script))
+        .env("TRIBUNE_BINARY", binary())
+        .env("PYTHONPATH", root().join("target").join(packages))
+        .output()
+        .unwrap();
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+}
+
+#[test]
+#[cfg_attr(any(lacks = "root", lacks = "moto"), ignore = "needs root, and moto in target/moto")]
+fn agents_join_by_tags_pods_and_srv_records() {
+    run("clouds/join.py", "moto");
+}
+
+#[test]
+#[cfg_attr(any(lacks = "root", lacks = "python3"), ignore = "needs root and Python")]
+fn the_sync_follows_kubernetes_through_failures() {
+    run("clouds/sync.py", "moto");
+}
+
+#[test]
+#[cfg_attr(
+    any(lacks = "root", lacks = "grpcio"),
+    ignore = "needs root, and grpcio in target/grpcio"
+)]
+fn grpc_follows_services_through_a_client_agent() {
+    run("xds/grpcio.py", "grpcio");
+}
+
+#[test]
+#[cfg_attr(
+    any(lacks = "root", lacks = "python3", lacks = "envoy"),
+    ignore = "needs root, Python, and TRIBUNE_ENVOY_BINARY"
+)]
+fn envoy_follows_endpoints_through_a_client_agent() {
+    run("xds/envoy.py", "grpcio");
+}

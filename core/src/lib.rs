@@ -1,5 +1,7 @@
 //! One agent as a pure state machine that composes all protocols.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! [`Agent`] is a server or a client agent. The shell drives both in the same way: it hands the agent one
 //! input and executes all consequences, in a fixed order. The agent reads no clock and no source of
 //! randomness, uses no file and no socket, starts no thread and never waits.

@@ -167,7 +167,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             agent.repair_log();
         }
         agent.track_writes(parts.ids.draw());
-        parts.rpc.set_protection(Arc::clone(&parts.protection));
+        parts.rpc.set_protection(parts.protection.clone());
         let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
         let (incoming, received) = mpsc::channel(RECEIVED_MAX);

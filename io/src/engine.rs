@@ -218,7 +218,7 @@ impl FromStr for Endpoint {
         match text.split_once("://").unwrap_or(("unix", text)) {
             ("unix", path) if path.starts_with('/') => Ok(Self::Unix(path.into())),
             ("tcp" | "http", host) if !host.is_empty() => {
-                Ok(Self::Tcp(crate::join::with_port(host.trim_end_matches('/'), 2375)))
+                Ok(Self::Tcp(crate::address::with_port(host.trim_end_matches('/'), 2375)))
             }
             _ => Err(
                 "use unix:///PATH, or tcp://HOST:PORT for a proxy. TLS and SSH are not supported",

@@ -1,6 +1,8 @@
 //! Runs an [`Agent`](tribune_core::Agent): connects it to sockets, disk, clock, random numbers and
 //! processes.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! This crate executes the agent's outputs and returns the results as inputs. The agent makes the
 //! decisions.
 //! The crate is generic over the network and the disk: production uses [`net::TokioNet`]
@@ -17,11 +19,13 @@
 //! # Where to start reading
 //!
 //! [`driver`] runs the event loop of the agent, and other tasks reach the agent through [`handle`].
-//! [`edge`] serves clients, [`disk`] has the files, and [`observe`] the log and the metrics.
+//! [`edge`] serves clients, [`disk`] has the files, and [`observe`] the log and the metrics. Each module imports only those
+//! below it, in the order that `tests/tests/tidy.rs` has. The handle holds the state of the edge, so these two are one layer.
 
 #![deny(unsafe_code)]
 
 mod account;
+mod address;
 pub mod backup;
 pub mod check;
 pub mod clock;
@@ -31,6 +35,7 @@ pub mod edge;
 pub mod engine;
 pub mod entropy;
 pub mod fetch;
+pub mod frame;
 pub mod gossip;
 pub mod handle;
 pub mod join;

@@ -2,8 +2,7 @@
 //!
 //! The servers, gossip and the connections between agents are generic over [`Net`]. Production uses
 //! [`TokioNet`], and the simulator has its own implementation. Health checks and queries to
-//! recursors use the operating system's network directly. All of them open connections with
-//! [`tls`].
+//! recursors use the operating system's network directly. All of them open connections with `open`.
 
 use std::future::Future;
 use std::io;
@@ -13,8 +12,6 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream};
-
-use crate::tls;
 
 /// A real or simulated network.
 pub trait Net: Clone + Send + Sync + 'static {
@@ -131,8 +128,15 @@ impl Net for TokioNet {
     }
 
     async fn connect(&self, addr: SocketAddr) -> io::Result<(TcpStream, Peer)> {
-        Ok((tls::open(addr).await?, Peer { address: addr }))
+        Ok((open(addr).await?, Peer { address: addr }))
     }
+}
+
+/// Opens a TCP connection. All outgoing TCP connections of the process use this function.
+pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(addr).await?;
+    configure(&stream)?;
+    Ok(stream)
 }
 
 /// Makes `::` stand for both families, also on a system with another default.

@@ -1,5 +1,7 @@
 //! The `tribune` program and its commands.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! Commands are clients of the HTTP API and belong to [`cli`]. The exception is `tribune agent`: it reads a
 //! [`config::Config`] and runs an [`agent`]. Both are in the crate `tribune-agent`, which knows no command.
 //!

@@ -1,4 +1,4 @@
-//! Measures the registration of 100 containers on the machine's Docker engine. `docs/containers.md` has the results.
+//! Measures the registration of 100 containers on the machine's Docker engine.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

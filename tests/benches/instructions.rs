@@ -1,4 +1,7 @@
 //! Counts the instructions of a request in user space, with Callgrind. `docs/benchmarks.md` explains its use.
+//!
+//! A count covers all threads of the agent with their periodic work, so it varies by a few percent. Callgrind lacks the
+//! processor's instructions for SHA-256, so the digest of a token counts as 3,700.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

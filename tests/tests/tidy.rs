@@ -353,31 +353,92 @@ fn unsafe_code_is_in_one_file() {
     assert_eq!(found, [Path::new("io/src/disk/wal/segment.rs")]);
 }
 
-/// The lower rooms of a crate, each with the modules of that crate that it may import.
-const ROOMS: &[(&str, &[&str])] = &[
-    ("core/api/src/wire", &["wire"]),
-    ("io/src/disk", &["clock", "disk"]),
-    ("io/src/observe", &["clock", "gossip", "handle", "observe", "rpc"]),
-    ("io/src/tls", &["clock", "entropy", "net", "rpc", "throttle", "tls"]),
+/// The layers of `io` from the bottom, each with its modules. A module may import its own layer and those below.
+const IO_LAYERS: &[&str] = &[
+    "address",
+    "clock",
+    "entropy",
+    "frame",
+    "limit",
+    "memory",
+    "net",
+    "release",
+    "tail",
+    "throttle",
+    "account",
+    "disk",
+    "tls",
+    "backup",
+    "engine",
+    "fetch",
+    "gossip",
+    "rpc",
+    "observe",
+    "edge handle",
+    "check",
+    "join",
+    "driver",
 ];
+
+/// The modules of its own crate that the files of a module import. Tests may import more, and `pub use` only keeps the
+/// path of an item that has moved.
+fn imports_of(module: &str) -> Vec<(PathBuf, String)> {
+    let import = regex::Regex::new(r"\bcrate::(\w+|\{[^}]*\})").unwrap();
+    let (folder, mut all) = (root().join(module), Vec::new());
+    let files = files_below(&folder, "rs").into_iter().chain([folder.with_extension("rs")]);
+    for file in files.filter(|it| it.exists() && !it.ends_with("handshake_tests.rs")) {
+        let text = fs::read_to_string(&file).unwrap();
+        let code = text
+            .lines()
+            .filter(|it| !it.trim_start().starts_with("//") && !it.starts_with("pub use "));
+        for found in code.flat_map(|it| import.captures_iter(it)) {
+            let names = found[1].trim_matches(['{', '}']).split(", ");
+            all.extend(names.map(|it| (file.clone(), it.split("::").next().unwrap().to_owned())));
+        }
+    }
+    all
+}
 
 #[test]
 fn lower_rooms_import_nothing_from_above() {
-    let import = regex::Regex::new(r"\bcrate::(\w+|\{[^}]*\})").unwrap();
-    for (room, allowed) in ROOMS {
-        for file in files_below(&root().join(room), "rs") {
-            let text = fs::read_to_string(&file).unwrap();
-            let code = text.lines().filter(|it| !it.trim_start().starts_with("//"));
-            for found in code.flat_map(|it| import.captures_iter(it)) {
-                for name in found[1].trim_matches(['{', '}']).split(", ") {
-                    assert!(allowed.contains(&name), "{} imports {name}", file.display());
-                }
-            }
+    for (file, name) in imports_of("core/api/src/wire") {
+        assert_eq!(name, "wire", "{}", file.display());
+    }
+    let layer = |module: &str| {
+        let found = IO_LAYERS.iter().position(|it| it.split(' ').any(|it| it == module));
+        found.unwrap_or_else(|| panic!("the module {module} of io has no layer"))
+    };
+    let entries = fs::read_dir(root().join("io/src")).unwrap().map(|it| it.unwrap().path());
+    for module in
+        entries.map(|it| it.file_stem().unwrap().display().to_string()).filter(|it| it != "lib")
+    {
+        let own = layer(&module);
+        for (file, name) in imports_of(&format!("io/src/{module}")) {
+            assert!(layer(&name) <= own, "{} imports {name}", file.display());
         }
     }
 }
 
-/// `io::tls` opens all outgoing connections, so that each of them can use TLS.
+/// Each crate says whether other programs may use it, and a library shows how.
+#[test]
+fn crates_are_libraries_with_an_example_or_parts_of_the_binary() {
+    let shipped = LAYERS
+        .iter()
+        .map(|it| it.0)
+        .filter(|it| ["core", "io", "server"].iter().any(|top| it.starts_with(top)));
+    for package in shipped {
+        let text = fs::read_to_string(root().join(package).join("src/lib.rs")).unwrap();
+        let is_library = ["core/gossip", "core/raft", "core/wal"].contains(&package);
+        assert_eq!(
+            text.contains("This crate is a part of the `tribune` binary"),
+            !is_library,
+            "{package}"
+        );
+        assert_eq!(root().join(package).join("examples").exists(), is_library, "{package}");
+    }
+}
+
+/// One function opens all outgoing connections, so that each of them gets the same options.
 #[test]
 fn outgoing_connections_are_opened_in_one_file() {
     let opens = concat!("TcpStream", "::connect(");
@@ -386,7 +447,7 @@ fn outgoing_connections_are_opened_in_one_file() {
     let files = files.filter(|it| !it.to_string_lossy().contains("tests"));
     let found: Vec<_> =
         files.filter(|it| fs::read_to_string(it).unwrap().contains(opens)).collect();
-    assert_eq!(found, [root().join("io/src/tls/dial.rs")]);
+    assert_eq!(found, [root().join("io/src/net.rs")]);
 }
 
 #[test]

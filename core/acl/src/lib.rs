@@ -1,6 +1,8 @@
 //! Access control: parses policies into rules, and decides by them who has access. This crate knows neither
 //! tokens nor rows.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   text of a policy ──parse──┐
 //!                             ├─> Rules ──merge──> Rules ──compile───> Permissions ──> access(name)

@@ -1,5 +1,7 @@
 //! The HTTP API and the DNS zone as pure functions: requests and state in, responses out.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //! http::Request ──plan::plan──> Plan ──┬─ Answer: the response
 //!                                      ├─ Read:   Query::evaluate(snapshot) ──> response

@@ -1,6 +1,9 @@
 //! Gossip as a pure state machine: SWIM membership with Lifeguard, Serf's events and queries, and
 //! Vivaldi's network coordinates.
 //!
+//! This crate is a library for other programs too. They also need the ids and times of `tribune-base`.
+//! `cargo run -p tribune-gossip --example pool` shows its use.
+//!
 //! [`Pool`] is one member of one pool of agents. It reads no clock and no source of randomness, and it
 //! uses no socket. The caller passes in packets, responses and the time, and takes [`Output`]s until
 //! there are none.

@@ -1,4 +1,6 @@
-//! The decisions of `tribune sync kubernetes`, as a pure state machine. This crate is a part of the binary `tribune`.
+//! The decisions of `tribune sync kubernetes`, as a pure state machine.
+//!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
 //!
 //! ```text
 //!   pages and events of Kubernetes ──> feeds ──> wanted instances ──┐

@@ -1,6 +1,8 @@
 //! The services and checks that are registered with an agent, as a pure state machine. It decides when checks
 //! run, and keeps the agent's rows in the catalog up to date.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   register, deregister ────┐                         ┌─> Output::RunCheck    (then: checked)
 //!   update_check ────────────┤                         ├─> Output::Save        (then: saved)

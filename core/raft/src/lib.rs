@@ -1,5 +1,8 @@
 //! Raft consensus as a pure state machine.
 //!
+//! This crate is a library for other programs too. They also need the ids and times of `tribune-base`.
+//! `cargo run -p tribune-raft --example group` shows its use.
+//!
 //! [`Node`] holds the state of one server in one Raft group. It reads no clock and no source of randomness,
 //! and it uses no disk and no socket. The caller passes in messages, completions and the time, and takes
 //! [`Output`]s until there are none.

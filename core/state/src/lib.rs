@@ -1,6 +1,8 @@
 //! The replicated state: key/value pairs, the catalog, and settings. All servers apply the same log
 //! entries in the same order, so they have equal states.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   apply(index, entry) ──> [ Store ] ──> Applied { outcomes, touched }
 //!                               │                              │

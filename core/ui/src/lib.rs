@@ -1,6 +1,8 @@
 //! The HTML of the web interface as pure functions. Each page is a struct, which [`render`] turns into
 //! a document.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   api::ui: query, state ──> page::Services { frame, list, rows } ──render──> HTML
 //! ```

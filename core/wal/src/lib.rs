@@ -1,5 +1,8 @@
 //! The format of the write-ahead log: how batches are encoded, and what recovery reads after a crash.
 //!
+//! This crate is a library for other programs too. They also need the ids and times of `tribune-base`.
+//! `cargo run -p tribune-wal --example crash` shows its use.
+//!
 //! The crate consists of pure functions over bytes. [`Tail`] encodes batches and [`Recovery`] reads them
 //! back. The caller owns the files. The fuzzer, the simulated disk and the test that enumerates crash
 //! states use the same code.

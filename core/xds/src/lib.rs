@@ -1,6 +1,8 @@
 //! Discovery for gRPC programs and Envoy, as a pure state machine: the aggregated stream of xDS, in its variant with
 //! whole resources.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   client ── bytes ──> Requests ──> [ Discovery ] ──> Query ──> the agent's own HTTP API
 //!          <──────── poll_update ───               <── Reading ──
@@ -23,8 +25,6 @@
 //!
 //! `audience` connects the steps: `name` parses a name, `route` applies the entries to it, a `feed` follows each
 //! `source`, and `balance` makes the endpoints. `session` is the protocol of one stream.
-//!
-//! This crate is a part of the `tribune` binary, and not meant for other programs.
 
 #![forbid(unsafe_code)]
 

@@ -20,11 +20,10 @@ use super::cache::AnswerCache;
 use super::http::abandon;
 use super::room::Room;
 use super::turns::Name;
-use super::{login, xds};
+use super::{download, login, observation, xds};
 use crate::account::WAIT_MAX;
-use crate::backup::download;
 use crate::handle::{AgentHandle, Submitted, ToAgent};
-use crate::observe::{meter, observer};
+use crate::observe::meter;
 
 impl AgentHandle {
     /// Answers a client's request. `execute` takes the step that the newest view leads to. If another agent has
@@ -246,7 +245,7 @@ pub(crate) fn execute(
         }
         Step::Submit(Call::Agent(mut call, caller)) => Execution::of(async move {
             if let Some(response) =
-                Box::pin(observer::answer(agent, &mut call, caller.token)).await?
+                Box::pin(observation::answer(agent, &mut call, caller.token)).await?
             {
                 return Ok(response.into());
             }

@@ -33,7 +33,6 @@ use crate::edge::protection::{Origin, guard};
 use crate::edge::turns::Name;
 use crate::edge::{held, login};
 use crate::handle::AgentHandle;
-use crate::observe::observer;
 use crate::rpc::Responses;
 
 /// The forwarded requests in progress.
@@ -273,7 +272,7 @@ async fn answer_report(
     peer: &Peer,
     token: Option<Digest>,
 ) -> Result<Answer, Error> {
-    let mut report = observer::report(agent).await?;
+    let mut report = super::observation::report(agent).await?;
     if !agent.arrival(&agent.view(), None).shows_problems(peer, token) {
         report = report.without_problems();
     }

@@ -2,11 +2,13 @@
 
 pub mod cache;
 pub mod dns;
+mod download;
 mod execute;
 pub(crate) mod forwarded;
 mod held;
 pub mod http;
 pub mod login;
+pub(crate) mod observation;
 pub mod protection;
 pub(crate) mod room;
 pub(crate) mod turns;
@@ -23,7 +25,7 @@ use tribune_core::request::dns::LastAnswers;
 pub(crate) struct Memory {
     pub(crate) answers: cache::AnswerCache,
     pub(crate) responses: http::cached::ResponseCache,
-    pub(crate) downloads: crate::backup::download::Downloads,
+    downloads: download::Downloads,
     last_answers: Mutex<LastAnswers>,
     pub(crate) http_turns: turns::Turns,
     dns_turns: turns::Turns,

@@ -64,7 +64,6 @@ mod alarm;
 mod budget;
 mod conn;
 mod duplex;
-pub mod frame;
 mod handshake;
 mod outbox;
 mod pool;
@@ -87,7 +86,7 @@ use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
 use crate::account::Account;
-use crate::edge::protection::Protection;
+pub use crate::frame;
 pub(crate) use crate::gossip::Guard;
 use crate::throttle::LogThrottle;
 use crate::tls::AgentTls;
@@ -105,6 +104,15 @@ pub use serve::{Received, Responses, Server};
 #[derive(Clone, Debug)]
 pub struct Rpc(Arc<Shared>);
 
+/// What connections to other agents share with those of clients.
+pub(crate) trait Protect: std::fmt::Debug + Send + Sync {
+    /// The account of memory.
+    fn shared_account(&self) -> Account;
+
+    /// Records a refused connection in the audit log.
+    fn peer_refused(&self, address: &str, reason: &str);
+}
+
 #[derive(Debug)]
 struct Shared {
     own_preamble: OwnPreamble,
@@ -113,7 +121,7 @@ struct Shared {
     log_throttle: LogThrottle,
     policy: watch::Sender<Policy>,
     enrollments: OnceLock<Enrollments>,
-    protection: OnceLock<Arc<Protection>>,
+    protection: OnceLock<Arc<dyn Protect>>,
     refusals: refusal::Refusals,
     /// Whether connections probe a server that owes an answer.
     probes: AtomicBool,
@@ -175,14 +183,14 @@ impl Rpc {
         _ = self.0.enrollments.set(enrollments);
     }
 
-    /// Records refused connections in this audit log. Only the first call has an effect.
-    pub(crate) fn set_protection(&self, protection: Arc<Protection>) {
+    /// Only the first call has an effect.
+    pub(crate) fn set_protection(&self, protection: Arc<dyn Protect>) {
         _ = self.0.protection.set(protection);
     }
 
     /// The account of memory of that protection.
     fn account(&self) -> Account {
-        self.0.protection.get().map(|it| it.account().clone()).unwrap_or_default()
+        self.0.protection.get().map(|it| it.shared_account()).unwrap_or_default()
     }
 
     /// Sets the keys that peers have to prove, and the runtime for TLS handshakes.

@@ -248,7 +248,7 @@ impl Server {
                 {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
                     if let Some(protection) = self.rpc.0.protection.get() {
-                        protection.audit.peer_refused(&ip.to_string(), &ended.to_string());
+                        protection.peer_refused(&ip.to_string(), &ended.to_string());
                     }
                 }
             }

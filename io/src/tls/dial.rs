@@ -1,4 +1,4 @@
-//! Resolves addresses, opens TCP connections, and describes their errors.
+//! Resolves addresses, connects to them, and describes their errors.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,7 +8,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::net::Peer;
+use crate::net::{Peer, open};
 
 /// Why a connection failed, in the words of the original.
 #[derive(Debug, thiserror::Error)]
@@ -32,13 +32,6 @@ pub enum ConnectError {
     /// The handshake failed: the server does not use TLS, or its certificate was refused.
     #[error("{0}")]
     Tls(String),
-}
-
-/// Opens a TCP connection. All outgoing TCP connections of the process use this function.
-pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(addr).await?;
-    crate::net::configure(&stream)?;
-    Ok(stream)
 }
 
 /// Connects to `host:port`.

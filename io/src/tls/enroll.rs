@@ -21,7 +21,7 @@ use tribune_state::trust::KeyId;
 use super::certificate::Node;
 use super::trust::Trust;
 use super::{Material, Stream, agents, dial};
-use crate::rpc::frame;
+use crate::frame;
 use crate::{entropy, net};
 
 /// A join token, written as `tj1.<authority>.<secret>`.
@@ -127,7 +127,7 @@ impl Request {
             let mut trust = Trust::new(material, false).map_err(io::Error::other)?;
             trust.pinned = pinned;
             let config = trust.client_config(material, PROTOCOL).map_err(io::Error::other)?;
-            let connect = async { agents::connect(config, dial::open(server).await?).await };
+            let connect = async { agents::connect(config, net::open(server).await?).await };
             let mut stream = timeout(CONNECT_MAX, connect).await??;
             let datacenter = &*self.node.datacenter;
             let presented = stream.presented()?;

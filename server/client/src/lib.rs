@@ -1,8 +1,10 @@
 //! A small HTTP client for the API of agents. Each request uses a connection of its own, unless it is
 //! sent through a [`connection::Connection`].
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! The commands, delivery and the watches of an agent use it. They also share [`program`], which runs the programs that
-//! users name, and [`text`]. This crate is a part of the binary `tribune`.
+//! users name, and [`text`].
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs)] // Only the other parts of the binary call these items.

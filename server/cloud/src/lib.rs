@@ -1,4 +1,6 @@
-//! All that talks to Kubernetes or to a cloud. This crate is a part of the binary `tribune`.
+//! All that talks to Kubernetes or to a cloud.
+//!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
 //!
 //! [`join`] finds the agents to join. [`sync`] copies the Services of Kubernetes to the catalog, and [`chart`] has the
 //! steps that the Helm chart runs.

@@ -1,5 +1,7 @@
 //! Delivers keys and services to programs: as files (`tribune template`) and as variables (`tribune env`).
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! ```text
 //!   agent ──► feed ──► data ──► template, variables ──► progress ──► install, commands ──► program
 //!              ▲                        │                                    │

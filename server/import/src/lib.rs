@@ -1,5 +1,7 @@
 //! `tribune import`: copies data from Consul, etcd or ZooKeeper.
 //!
+//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//!
 //! A *pass* reads one part of the data from the `source` and from the target, in the common form of `object`.
 //! `plan` compares both with the `journal` of earlier writes, and `write` sends the differences. Resuming and
 //! following are more passes. The `bridge` mirrors services, and works without passes.

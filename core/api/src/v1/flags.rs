@@ -4,6 +4,10 @@
 //! `flag.rs` reads the value of a key, and `rule.rs` evaluates its targeting.
 //!
 //! Only the agent that answers parses the context.
+//!
+//! The results are those of flagd's test bed 3.9.0, except for its deprecated cases, rules that its schema rejects, a
+//! `targetingKey` that is no string, and the last bit of three extreme floats. The reason `DEFAULT` is flagd's, and not
+//! in OFREP 0.3.0.
 
 mod check;
 pub(crate) mod edit;

@@ -26,7 +26,9 @@
 //!   batches are lost, and both threads stop. A clean shutdown first waits for its `Persisted` events. The
 //!   simulator runs destructors when it simulates a crash, so a flush in `drop` would hide missing flushes.
 //! * **The log is written with `pwrite` and read through a memory mapping.** Only recovery maps the segments.
-//!   [`MappedWal::open`] unmaps them before it returns, so that old segments use no memory.
+//!   [`MappedWal::open`] unmaps them before it returns, so that old segments use no memory. Writes through a
+//!   mapping would be slower, because each page faults again after each flush. A full disk would also end the process with
+//!   a signal instead of an error.
 //! * **Old segments are not reused.** Recovery searches the bytes after the end of the log for commits. A
 //!   client could store a value that looks like one there, and recovery would report damage.
 //! * **An idle writer confirms the last flush.** One second after the flush, it appends an empty batch

@@ -27,7 +27,7 @@ use tribune_base::time::Duration;
 use super::wire::{HEADER_LEN, first_question, len_max, rcode, write_name};
 use super::{ReceivedQuestion, Source, Transport};
 use crate::entropy;
-use crate::tls;
+use crate::net;
 
 /// The client for recursors. All DNS sockets of an agent share it.
 #[derive(Debug)]
@@ -292,7 +292,7 @@ impl Recursion {
     }
 
     async fn ask_tcp(&self, packet: &[u8], addr: SocketAddr) -> io::Result<Vec<u8>> {
-        let mut stream = tls::open(addr).await?;
+        let mut stream = net::open(addr).await?;
         let _in_progress = self.track(Transport::Tcp, stream.local_addr()?);
         let len = u16::try_from(packet.len()).map_err(io::Error::other)?;
         stream.write_all(&[&len.to_be_bytes(), packet].concat()).await?;

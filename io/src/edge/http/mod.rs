@@ -39,10 +39,10 @@ use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::account::Share;
+use crate::address;
 use crate::edge::execute::{Execution, execute_counted};
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
-use crate::join;
 use crate::limit::{Admitted, Connections, Refusal};
 use crate::net::{Listener, Peer, Stream};
 use crate::observe::monitor::Monitor;
@@ -282,7 +282,7 @@ fn admit<'a>(step: Step, request: &Request<'_>, api: &'a Api) -> Execution<'a> {
                 PoolKind::Wan => api.join_port_wan,
             };
             return Execution::of(async move {
-                let addrs = join::resolve(&address, port).await?;
+                let addrs = address::resolve(&address, port).await?;
                 agent.submit(Call::Join { pool, addrs }).await
             });
         }

@@ -20,6 +20,7 @@ use crate::account::{Account, Share};
 use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections};
 use crate::memory::Gauge;
+use crate::rpc::Protect;
 pub use audit::AuditLog;
 pub(crate) use audit::Operation;
 use rate::Source;
@@ -117,6 +118,16 @@ impl Protection {
             retry_after_secs: 1,
             is_last_resort: false,
         })
+    }
+}
+
+impl Protect for Protection {
+    fn shared_account(&self) -> Account {
+        self.account.clone()
+    }
+
+    fn peer_refused(&self, address: &str, reason: &str) {
+        self.audit.peer_refused(address, reason);
     }
 }
 

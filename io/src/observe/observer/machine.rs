@@ -13,7 +13,7 @@ use tribune_base::time::Duration;
 use crate::clock;
 
 /// What this process uses. `data_dir` selects the disk.
-pub(super) fn resources(data_dir: Option<&Path>) -> Resources {
+pub(crate) fn resources(data_dir: Option<&Path>) -> Resources {
     let status = read("/proc/self/status");
     let mut cpu = BTreeMap::<_, Duration>::new();
     for thread in entries("/proc/self/task").map(|it| it.path()) {
@@ -42,7 +42,7 @@ pub(super) fn resources(data_dir: Option<&Path>) -> Resources {
 }
 
 /// The group `runtime` of `tribune info`, with the names of the original.
-pub(super) fn runtime() -> BTreeMap<&'static str, String> {
+pub(crate) fn runtime() -> BTreeMap<&'static str, String> {
     let metrics = tokio::runtime::Handle::current().metrics();
     let rows = [
         ("arch", ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64")),
@@ -56,7 +56,7 @@ pub(super) fn runtime() -> BTreeMap<&'static str, String> {
 }
 
 /// The answer to `/v1/agent/host`. The disk is that of `data_dir`, or else that of the root directory.
-pub(super) fn describe(data_dir: Option<&Path>) -> Value {
+pub(crate) fn describe(data_dir: Option<&Path>) -> Value {
     let disk = disk(data_dir.unwrap_or_else(|| Path::new("/")));
     let pid = std::process::id();
     json!({

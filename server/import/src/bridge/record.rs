@@ -1,4 +1,6 @@
 //! Keeps the list of [`Shared`] rows in a key of Tribune. Imports and bridges write it, so each write is conditional.
+//!
+//! The list names no source, so nodes that were imported from a third cluster count as deleted in Consul.
 
 use hyper::Method;
 use serde_json::{Value, json};

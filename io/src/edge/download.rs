@@ -18,8 +18,8 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call};
 
-use super::archive::Backup;
-use super::in_background;
+use crate::backup::archive::Backup;
+use crate::backup::in_background;
 use crate::handle::AgentHandle;
 
 /// The downloads in progress.

@@ -45,7 +45,7 @@ fn put_header(len: usize, parts: impl IntoIterator<Item: AsRef<[u8]>>, out: &mut
 
 /// A payload in short parts. A long one so fits into the gaps of the memory, and is freed while it is sent.
 #[derive(Debug, Default)]
-pub(super) struct Payload {
+pub(crate) struct Payload {
     /// Invariant: each has [`PART_LEN`] bytes.
     full: VecDeque<Vec<u8>>,
     /// Invariant: its capacity is at most [`PART_LEN`].
@@ -53,31 +53,31 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    pub(super) fn of(value: &impl Encode<()>) -> Self {
+    pub(crate) fn of(value: &impl Encode<()>) -> Self {
         let mut payload = Self { last: Vec::with_capacity(512), ..Self::default() };
         minicbor::encode(value, &mut payload).expect("writing to memory does not fail");
         payload
     }
 
     /// The number of bytes that are left.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.full.len() * PART_LEN + self.last.len()
     }
 
     /// Moves the whole frame to `out`.
-    pub(super) fn put(&mut self, out: &mut BytesMut) {
+    pub(crate) fn put(&mut self, out: &mut BytesMut) {
         out.reserve(HEADER_LEN + self.len());
         self.put_header(out);
         while !self.put_part(out) {}
     }
 
     /// Appends the header of the frame. The [parts](Self::put_part) must follow it.
-    pub(super) fn put_header(&self, out: &mut BytesMut) {
+    pub(crate) fn put_header(&self, out: &mut BytesMut) {
         put_header(self.len(), self.full.iter().chain([&self.last]), out);
     }
 
     /// Moves the next part to `out`. Returns whether it was the last one.
-    pub(super) fn put_part(&mut self, out: &mut BytesMut) -> bool {
+    pub(crate) fn put_part(&mut self, out: &mut BytesMut) -> bool {
         out.put_slice(&self.full.pop_front().unwrap_or_else(|| std::mem::take(&mut self.last)));
         self.len() == 0
     }

@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     observer: Observer,
     next_id: AtomicU64,
     trust_changed: Notify,
+    /// Follows the settings in the view. Only one task may wait for it.
+    pub(crate) context_changed: Notify,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
 }
 
@@ -85,6 +87,7 @@ impl AgentHandle {
             ids,
             meter: Meter::default(),
             trust_changed: Notify::new(),
+            context_changed: Notify::new(),
             observer: Observer::default(),
             protection,
             next_id,
@@ -106,7 +109,11 @@ impl AgentHandle {
             (index, it.freshness.leads, it.freshness.current_as_of.is_some())
         };
         let (new_version, key_count) = (version(&view), view.snapshot.key_count());
+        let context = Arc::as_ptr(&view.context);
         let old = self.shared.view.swap(view);
+        if context != Arc::as_ptr(&old.context) {
+            self.shared.context_changed.notify_one();
+        }
         if new_version != version(&old) {
             self.shared.trust_changed.notify_one();
         }

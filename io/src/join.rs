@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
-use tribune_api::error::Error;
 use tribune_base::time::Instant;
 use tribune_core::join::{Action, Joiner, Report, Settings, Source};
 use tribune_core::{Call, PoolKind, Reply};

@@ -169,12 +169,32 @@ def outlasts_its_agent():
         c1 = client_agent("c1", "127.0.0.1")
         register("shop", 9202, Meta={"version": "2"})
         reaches(shop, 9200, 9201, 9202)
+    # The agent deregisters the instances of `web` as it leaves.
+    with Load(web):
+        c1.terminate()
+        c1.wait()
+        time.sleep(1)
+    c1 = client_agent("c1", "127.0.0.1")
+    api("agent/service/register", {"Name": "web", "ID": "9012", "Port": 9200}, host="127.0.0.1")
+    reaches(web, 9009, 9010, 9011, 9200)
+    api("agent/service/deregister/9012", host="127.0.0.1")
+    reaches(shop, 9200, 9201, 9202)
+
+
+def follows_the_default_token():
+    waiting = start("waiting", sys.executable, "-c", PROGRAM.replace("timeout=10", "wait_for_ready=True"), "xds:///shop",
+                    env={"GRPC_XDS_BOOTSTRAP_CONFIG": bootstrap("")})
+    eventually("the status names the cause", lambda: "the client has no token" in status())
+    tribune("acl", "set-agent-token", "-http-addr=127.0.0.1:8500", "default", token)
+    assert waiting.wait(20) == 0
+    tribune("acl", "set-agent-token", "-http-addr=127.0.0.1:8500", "default", "")
 
 
 def opens_channels_without_servers():
     other = bootstrap(other_token := new_token("-policy-name=reader"))
     canary("shop", 100)
     reaches(shop, 9202)
+    reaches(web, 9009, 9010, 9011)
     assert new_program("shop", other) == 9202
     with Load(shop):
         [it.send_signal(signal.SIGSTOP) for it in servers]
@@ -203,8 +223,8 @@ token, accessor = created["SecretID"], created["AccessorID"]
 os.environ["GRPC_XDS_BOOTSTRAP_CONFIG"] = bootstrap(token)
 web, shop = dial("web"), dial("shop")
 for test in [follows_a_rolling_deployment, obeys_weights_health_and_tags, splits_for_a_canary, fails_over_to_another_datacenter,
-             connects_over_tls_and_a_socket, needs_the_permissions_of_http, outlasts_its_agent, opens_channels_without_servers,
-             loses_its_endpoints_with_its_token]:
+             connects_over_tls_and_a_socket, needs_the_permissions_of_http, outlasts_its_agent, follows_the_default_token,
+             opens_channels_without_servers, loses_its_endpoints_with_its_token]:
     began = time.time()
     test()
     print(f"{test.__name__}: {time.time() - began:.1f} s")

@@ -15,10 +15,10 @@ use crate::entries::ENTRY_KINDS;
 use crate::feed::{Feed, Next};
 use crate::instances::Instances;
 use crate::name::{self, Name};
-use crate::request::shortened;
+use crate::request::{place_of, shortened};
 use crate::resource;
 use crate::route::{Policy, Route, Target};
-use crate::source::{Failure, Query, Reading, Rows, Source};
+use crate::source::{Failure, Query, Reading, Rows, Selection, Source};
 
 #[derive(Debug)]
 pub(crate) struct Audience {
@@ -41,8 +41,10 @@ pub(crate) struct Followed {
     pub(crate) streams: BTreeSet<StreamId>,
     /// The encoded endpoints. `None`: they have never been known.
     pub(crate) resource: Option<Bytes>,
+    /// `false`: the resource is the last one that was known.
+    pub(crate) is_current: bool,
     pub(crate) endpoint_count: usize,
-    pub(crate) problems: BTreeSet<String>,
+    problems: BTreeSet<String>,
     /// `None` while the entries are unknown.
     route: Option<Route>,
 }
@@ -117,6 +119,16 @@ impl Audience {
         }
     }
 
+    /// Replaces all queries by ones that do not wait, because the token now stands for another one.
+    pub(crate) fn restart(&mut self, cx: &mut Cx) {
+        for source in Vec::from_iter(self.feeds.keys().cloned()) {
+            let feed = self.feeds.entry(source.clone()).or_default();
+            cx.outputs.push_back(Output::Cancel(feed.query));
+            feed.restart();
+            self.ask(cx, source, Next::default());
+        }
+    }
+
     /// Starts the feeds of the entries anew. A blocking query would not show that the token is valid again.
     fn forget_entries(&mut self, cx: &mut Cx) {
         for source in ENTRY_KINDS.map(Source::Entries) {
@@ -185,15 +197,15 @@ impl Audience {
 
     /// Makes the endpoints of a name anew, and reports what has changed.
     fn refresh(&mut self, cx: &mut Cx, name: &Arc<str>) {
-        let route = self.names.get(name).and_then(|it| it.route.as_ref());
-        let (problems, localities) =
-            (self.problems(route), route.and_then(|it| self.localities(it)));
+        let Some(Followed { route, resource, .. }) = self.names.get(name) else { return };
+        let localities = route.as_ref().and_then(|it| self.localities(it, resource.is_none()));
+        let problems = self.problems(route.as_ref());
         let Some(followed) = self.names.get_mut(name) else { return };
         for problem in problems.difference(&followed.problems) {
-            let (subject, problem) = (format!("the name {}", shortened(name)), problem.clone());
-            cx.outputs.push_back(Output::Warn { subject, problem });
+            let subject = format!("the name {} for {}", shortened(name), place_of(self.client));
+            cx.outputs.push_back(Output::Warn { subject, problem: problem.clone() });
         }
-        followed.problems = problems;
+        (followed.problems, followed.is_current) = (problems, localities.is_some());
         let Some(localities) = localities else { return };
         followed.endpoint_count = localities.iter().map(|it| it.endpoints.len()).sum();
         let resource = Some(resource::endpoints(name, localities));
@@ -226,8 +238,9 @@ impl Audience {
         problems
     }
 
-    /// `None`: the endpoints are unknown, so clients keep those that they have.
-    fn localities(&self, route: &Route) -> Option<Vec<Locality>> {
+    /// `None`: the endpoints are unknown, so clients keep those that they have. Before the first update of a name, they
+    /// may have some of a datacenter that is down, from an earlier run of the agent.
+    fn localities(&self, route: &Route, is_first: bool) -> Option<Vec<Locality>> {
         let (mut splits, mut is_unknown) = (Vec::new(), false);
         for (share, targets) in &route.splits {
             let mut tiers = Vec::new();
@@ -241,7 +254,7 @@ impl Audience {
                     }
                     (None, _) if !tiers.is_empty() => {}
                     // A datacenter that is down must not hold up the others.
-                    (None, Some(_)) if is_remote => is_unknown |= *target == targets[0],
+                    (None, Some(_)) if is_remote => is_unknown = is_first,
                     (None, _) => return None,
                 }
             }
@@ -250,6 +263,30 @@ impl Audience {
             splits.push((*share, tiers.into_iter().map(|it| it.1).collect()));
         }
         Some(balance::localities(&splits)).filter(|it| !it.is_empty() || !is_unknown)
+    }
+
+    /// The problems of a name, and the targets that have no instance. That is too common for the log.
+    pub(crate) fn explain(&self, cx: &Cx, followed: &Followed) -> Vec<String> {
+        let mut lines = Vec::from_iter(followed.problems.iter().cloned());
+        for target in followed.route.iter().flat_map(Route::targets) {
+            if self.state_of(target).0.is_some_and(|it| tier(target, it).instances.is_empty()) {
+                let Selection { service, tag, datacenter, .. } = &target.selection;
+                let subject = match tag.as_str() {
+                    "" => target.label.clone(),
+                    _ => format!("the service {service} with the tag {tag}"),
+                };
+                let hint = match (cx.has_acl, &self.token) {
+                    (false, _) => "",
+                    (true, None) => {
+                        " that the agent's default token may see: the client has no token"
+                    }
+                    (true, Some(_)) if datacenter.is_empty() => "",
+                    (true, Some(_)) => ", or the token is a local one",
+                };
+                lines.push(format!("{subject} has no healthy instance with a weight{hint}"));
+            }
+        }
+        lines
     }
 
     /// The last instances of a target, and the error of its last query.

@@ -84,7 +84,9 @@ impl Bootstrap<'_> {
             service["initial_metadata"] = json!([{ "key": "x-consul-token", "value": token }]);
         }
         let source = json!({ "eds_config": { "ads": {}, "resource_api_version": "V3" } });
-        let cluster = |name| json!({ "name": name, "type": "EDS", "eds_cluster_config": source });
+        // With the weights of endpoints alone, Envoy sends the calls for a split in bursts.
+        let balance = json!({ "locality_weighted_lb_config": {} });
+        let cluster = |name| json!({ "name": name, "type": "EDS", "eds_cluster_config": source, "common_lb_config": balance });
         let clusters = [self.agent_cluster()].into_iter().chain(names.iter().map(cluster));
         let stream = json!({ "api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [service],
             "set_node_on_first_message_only": true });

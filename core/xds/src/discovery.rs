@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tribune_api::acl::AgentToken;
 use tribune_api::dns;
+use tribune_api::plan::Context;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
@@ -24,6 +26,8 @@ pub struct Discovery {
     audiences: BTreeMap<Option<Digest>, (Audience, usize)>,
     /// Invariant: the sum of these lengths.
     shared_len: usize,
+    /// The token of the clients that have none.
+    default_token: Option<Digest>,
     cx: Cx,
 }
 
@@ -57,6 +61,7 @@ pub(crate) struct Cx {
     pub(crate) outputs: VecDeque<Output>,
     /// The names whose endpoints the current step has changed. A step concerns one audience.
     pub(crate) changed: Vec<Arc<str>>,
+    pub(crate) has_acl: bool,
     last_query: u64,
 }
 
@@ -70,8 +75,31 @@ impl Cx {
 impl Discovery {
     /// A machine without streams, at an agent with these settings for DNS.
     pub const fn new(zone: dns::Config) -> Self {
-        let cx = Cx { zone, outputs: VecDeque::new(), changed: Vec::new(), last_query: 0 };
-        Self { sessions: BTreeMap::new(), audiences: BTreeMap::new(), shared_len: 0, cx }
+        let cx = Cx {
+            zone,
+            outputs: VecDeque::new(),
+            changed: Vec::new(),
+            has_acl: false,
+            last_query: 0,
+        };
+        Self {
+            sessions: BTreeMap::new(),
+            audiences: BTreeMap::new(),
+            shared_len: 0,
+            default_token: None,
+            cx,
+        }
+    }
+
+    /// Takes the settings of the agent, at the start and after each change.
+    pub fn configure(&mut self, agent: &Context) {
+        self.cx.has_acl = agent.acl.is_on();
+        let token = agent.acl.token(&[AgentToken::Default]).map(|it| it.digest);
+        if std::mem::replace(&mut self.default_token, token) != token
+            && let Some((audience, _)) = self.audiences.get_mut(&None)
+        {
+            audience.restart(&mut self.cx);
+        }
     }
 
     /// Takes a request of the `client` at this address. The first one opens the stream, whose token is that of its
@@ -176,7 +204,7 @@ impl Discovery {
 
     /// The streams, in the order of their numbers.
     pub fn clients(&self) -> Vec<status::Client> {
-        let status = |it: &Session| Some(it.status(&self.audiences.get(&it.token)?.0));
+        let status = |it: &Session| Some(it.status(&self.cx, &self.audiences.get(&it.token)?.0));
         self.sessions.values().filter_map(status).collect()
     }
 }

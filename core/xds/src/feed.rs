@@ -65,6 +65,11 @@ impl Feed {
         (self.next(pause, "60s"), is_changed)
     }
 
+    /// Prepares for a query that does not wait. The rows stay until it returns.
+    pub(crate) fn restart(&mut self) {
+        (self.index, self.failures, self.incomplete) = (Index(0), 0, None);
+    }
+
     fn store(&mut self, Answer { index, has_leader, body_len, mut rows, .. }: Answer) -> bool {
         // The agent has moved to a server that is behind, and that cannot catch up.
         if index < self.index && !has_leader {

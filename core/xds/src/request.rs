@@ -1,5 +1,7 @@
 //! Decodes the requests of a stream from its bytes.
 
+use std::net::SocketAddr;
+
 use prost::Message as _;
 use tribune_base::secret::Secret;
 
@@ -47,6 +49,8 @@ pub enum Code {
     ResourceExhausted = 8,
     /// The agent lacks the method, or the compression.
     Unimplemented = 12,
+    /// The agent is about to stop.
+    Unavailable = 14,
 }
 
 impl End {
@@ -125,6 +129,11 @@ impl Request {
 /// A text of a client as the log and the status show it: short, and on one line.
 pub(crate) fn shortened(text: &str) -> String {
     text.trim().chars().take(512).map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+/// Where a client is, for people. Those of a Unix socket have no port.
+pub(crate) fn place_of(client: SocketAddr) -> String {
+    if client.port() == 0 { "a Unix socket".to_owned() } else { client.to_string() }
 }
 
 /// The field of a node's metadata with its token. The bootstrap of gRPC cannot set a header.

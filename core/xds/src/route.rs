@@ -71,8 +71,12 @@ impl Route {
         builder.entry(policy[1], service);
         let own = Reference { service: service.to_owned(), ..Reference::default() };
         builder.split(&own, 1.0, &mut Vec::new());
+        // A mistake in an entry must not cut a service off from all its clients.
+        if builder.route.splits.is_empty() && policy[2].0.contains_key(service) {
+            builder.report(format!("service-splitter/{service} is not applied: no split is left"));
+            builder.add(&own, 1.0);
+        }
         if builder.route.splits.is_empty() {
-            // A mistake in an entry must not cut a service off from all its clients.
             builder.report(format!(
                 "the entries lead nowhere, so all instances of {service} get calls"
             ));

@@ -11,7 +11,7 @@ use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
 use crate::discovery::{Cx, Output, StreamId};
-use crate::request::Request;
+use crate::request::{Request, place_of};
 use crate::resource::{self, Kind};
 use crate::status::{self, State};
 
@@ -177,22 +177,18 @@ impl Session {
     }
 
     fn warn(&self, cx: &mut Cx, problem: String) {
-        let subject = format!("the client {:?} at {}", self.id, self.address());
+        let subject = format!("the client {:?} at {}", self.id, place_of(self.address));
         cx.outputs.push_back(Output::Warn { subject, problem });
     }
 
-    fn address(&self) -> String {
-        if self.address.port() == 0 { "a Unix socket".to_owned() } else { self.address.to_string() }
-    }
-
-    pub(crate) fn status(&self, audience: &Audience) -> status::Client {
+    pub(crate) fn status(&self, cx: &Cx, audience: &Audience) -> status::Client {
         let all: BTreeSet<_> = self.subscriptions.iter().flat_map(|it| it.names.keys()).collect();
         let name = |name: &Arc<str>| {
             let progress = self.subscriptions.each_ref().map(|it| it.names.get(name));
             let followed = audience.get(name);
-            let mut problems =
-                Vec::from_iter(followed.iter().flat_map(|it| it.problems.iter().cloned()));
+            let mut problems = followed.map(|it| audience.explain(cx, it)).unwrap_or_default();
             let mut state = match progress[Kind::Endpoints as usize] {
+                _ if followed.is_some_and(|it| !it.is_current) => State::Waiting,
                 Some(Progress::Accepted) => State::Accepted,
                 Some(Progress::Sent) => State::Sent,
                 Some(Progress::Waiting | Progress::Rejected(_)) | None => State::Waiting,
@@ -208,7 +204,7 @@ impl Session {
         };
         status::Client {
             id: self.id.clone(),
-            address: self.address(),
+            address: place_of(self.address),
             program: self.program.clone(),
             rejections: self.rejections,
             problems: self.problems.iter().cloned().collect(),

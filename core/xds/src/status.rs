@@ -50,7 +50,7 @@ pub struct Name {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// There has been none, because the endpoints are unknown.
+    /// The current endpoints are unknown. The client keeps those that it has.
     Waiting,
     /// The client has not responded yet.
     Sent,

@@ -360,6 +360,45 @@ fn failover_is_priorities_without_gaps_or_duplicates() {
 }
 
 #[test]
+fn a_datacenter_that_is_down_holds_up_only_an_empty_first_update() {
+    let mut world = World::following("1");
+    world.respond("web&dc=dc2", Error::NoPathToDatacenter);
+    world.set_entries(&json!([{ "Name": "web", "Redirect": { "Datacenter": "dc2" } }]), &json!([]));
+    world.expect("");
+
+    let mut world = World::new();
+    world.respond("web&dc=dc2", Error::NoPathToDatacenter);
+    world.set_entries(
+        &json!([{ "Name": "web", "Failover": { "*": { "Datacenters": ["dc2"] } } }]),
+        &json!([]),
+    );
+    world.ask(&["web"], "");
+    assert_eq!(world.next("web"), None);
+    world.set("web", "1");
+    world.expect("1=100");
+    world.set("web", "");
+    world.expect("");
+    assert!(
+        world.machine.clients()[0].names[0]
+            .problems
+            .contains(&"web has no healthy instance with a weight".into())
+    );
+}
+
+#[test]
+fn a_splitter_without_a_valid_split_leaves_the_default_subset() {
+    let mut world = World::following("1 2");
+    world.set(V1, "2");
+    let splits =
+        json!([{ "Weight": 100, "ServiceSubset": "typo" }, { "Weight": 0, "ServiceSubset": "v2" }]);
+    world.set_entries(&subsets(&json!({})), &splitter(&splits));
+    world.expect("2=100");
+    world.set_entries(&json!([]), &splitter(&splits));
+    world.expect("1=50 2=50");
+    world.has_warned("so all instances of web get calls");
+}
+
+#[test]
 fn critical_instances_stay_where_the_api_keeps_them() {
     let mut world = World::following("1 2 3");
     world.set("web&passing", "1:critical");
@@ -419,7 +458,7 @@ fn what_is_not_applied_is_named() {
         ),
         (
             splits(json!([{ "Weight": 1, "ServiceSubset": "v3" }])),
-            "so all instances of web get calls",
+            "service-splitter/web is not applied",
         ),
         (splits(json!([{ "Weight": -1 }])), "a negative Weight"),
         (splits(json!([])), "no split has a Weight"),
@@ -447,7 +486,7 @@ fn streams_share_queries_and_only_the_entries_outlast_them() {
     });
     assert_eq!((world.queries.len(), world.machine.shared_len()), (4, len));
     (1..100).for_each(|it| world.machine.close(world.now, StreamId(it)));
-    world.now += Duration::from_secs(7_200);
+    world.now = world.now + Duration::from_secs(7_200);
     world.respond("service-router", Error::NoServers);
     assert_eq!(world.queries.len(), 3);
     world.respond("service-router", list(&json!([])));

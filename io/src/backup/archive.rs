@@ -193,6 +193,13 @@ pub fn read(
     Ok(meta)
 }
 
+/// The index that an archive claims to have. This reads only its beginning.
+pub(super) fn index_of(input: impl Read) -> Option<u64> {
+    let mut archive = tar::Archive::new(GzDecoder::new(input));
+    let json = read_up_to(archive.entries().ok()?.raw(true).next()?.ok()?, TEXT_LEN_MAX).ok()?;
+    serde_json::from_slice(&json).ok().map(|it: Meta| it.index)
+}
+
 /// Reads an archive into memory, and checks all its rows.
 ///
 /// # Errors
@@ -232,7 +239,7 @@ const TEXT_LEN_MAX: u32 = 64 << 10;
 const CHUNK_LEN_MAX: u32 = 64 << 20;
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use tribune_base::id::Index;
     use tribune_state::{Store, kv};
 

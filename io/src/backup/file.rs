@@ -79,7 +79,14 @@ impl Schedule {
         let path = self.directory.join(format!("{}{}.{EXTENSION}", self.prefix(), now.0));
         let meta = save(&path, write)?;
         let surplus = self.files(now, EXTENSION).into_iter().rev().skip(self.retain);
-        for (_, path) in surplus.filter(|_| self.retain != 0).chain(self.files(now, TEMPORARY)) {
+        // A new cluster has yet to restore the backups that are ahead of it. A restore moves its index past them.
+        let is_ahead = |path: &Path| {
+            File::open(path).ok().and_then(archive::index_of).is_some_and(|it| meta.index < it)
+        };
+        for (_, path) in surplus
+            .filter(|it| self.retain != 0 && !is_ahead(&it.1))
+            .chain(self.files(now, TEMPORARY))
+        {
             fs::remove_file(path)?;
         }
         Ok((path, meta))
@@ -127,4 +134,24 @@ fn a_schedule_deletes_only_its_oldest_backups_and_only_after_a_success() {
         fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name()).collect();
     names.sort();
     assert_eq!(names, ["tribune-dc-100.snap", "tribune-dc-2-1.snap", "tribune-dc-90.snap"]);
+}
+
+#[test]
+fn an_empty_cluster_deletes_no_backup_of_its_predecessor() {
+    use tribune_api::plan::Context;
+
+    let temporary = tempfile::tempdir().unwrap();
+    let (directory, interval) = (temporary.path().to_owned(), Duration::ZERO);
+    let schedule = Schedule { directory, datacenter: "dc".into(), interval, retain: 1 };
+    let view = tribune_core::View::new(Context::new("dc", "n1").into());
+    let (empty, full) =
+        (archive::Backup::of(&view, tribune_base::time::Instant::START), archive::tests::backup());
+    let save = |now, backup: &archive::Backup| {
+        schedule.save(WallTime(now), |file| backup.write(file)).unwrap();
+        Vec::from_iter(schedule.files(WallTime(now), EXTENSION).iter().map(|it| it.0.0))
+    };
+    assert_eq!(
+        [save(1, &full), save(2, &empty), save(3, &empty), save(4, &full)],
+        [&[1][..], &[1, 2], &[1, 3], &[4]]
+    );
 }

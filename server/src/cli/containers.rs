@@ -52,7 +52,7 @@ impl Containers {
         let list: List = list.map_err(|error| format!("Error retrieving containers: {error}"))?;
         if !list.enabled {
             return Err(Failure::new(
-                "This agent registers no containers. Start it with -containers.",
+                "This agent registers no containers. Restart it with -containers, or with containers.enabled in its configuration.",
             ));
         }
         let titles = ["Container", "State", "Service", "Address", "Status"];

@@ -1,6 +1,6 @@
 //! `tribune xds`
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
@@ -20,7 +20,8 @@ use crate::text::one_line;
 pub(crate) enum Xds {
     /// Print the value of `GRPC_XDS_BOOTSTRAP_CONFIG`, or a configuration for Envoy. It contains the token
     Bootstrap(Bootstrap),
-    /// List the clients of the agent with their names and problems. The exit code is 2 if a name is waiting or rejected
+    /// List the clients of the agent with their names and problems. The exit code is 2 if a name has no endpoints, waits, or
+    /// was rejected
     Status(Status),
 }
 
@@ -165,25 +166,30 @@ impl Status {
         let clients =
             client.get("/v1/agent/xds/clients", &[]).and_then(Reply::json::<Vec<status::Client>>);
         let clients = clients.map_err(|error| format!("Error listing the xDS clients: {error}"))?;
-        let (mut rows, mut problems) = (Vec::new(), BTreeSet::new());
+        let (mut rows, mut problems) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for status::Client { id, address, program, rejections, problems: own, names } in &clients {
             let row = |cells: [&str; 3]| {
                 let all = [&**id, address, program].into_iter().chain(cells).map(str::to_owned);
                 all.chain([rejections.to_string()]).collect()
             };
             rows.extend(names.is_empty().then(|| row(["-"; 3])));
-            problems.extend(own.iter().map(|it| format!("{id}: {it}")));
+            let mut report = |problem| problems.entry(problem).or_default().push((id, address));
+            own.iter().cloned().for_each(&mut report);
             for it in names {
                 rows.push(row([&it.name, &it.endpoints.to_string(), it.state.name()]));
-                problems
-                    .extend(it.problems.iter().map(|problem| format!("{}: {problem}", it.name)));
+                it.problems.iter().for_each(|problem| report(format!("{}: {problem}", it.name)));
             }
         }
         let titles = ["Client", "Address", "Program", "Name", "Endpoints", "State", "Rejections"];
         terminal.line(table::titled(&titles, rows.into_iter()));
-        problems.iter().for_each(|it| terminal.item(it));
-        let mut states = clients.iter().flat_map(|it| &it.names).map(|it| it.state);
-        if states.any(|it| matches!(it, State::Waiting | State::Rejected)) {
+        for (problem, clients) in problems {
+            let ((id, address), others) = (clients[0], clients.len() - 1);
+            let more = if others == 0 { String::new() } else { format!(", and {others} more") };
+            terminal.item(format!("{problem} ({id} at {address}{more})"));
+        }
+        let mut names = clients.iter().flat_map(|it| &it.names);
+        if names.any(|it| it.endpoints == 0 || matches!(it.state, State::Waiting | State::Rejected))
+        {
             Err(Failure::silent(2))
         } else {
             Ok(())

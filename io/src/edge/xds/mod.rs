@@ -62,7 +62,16 @@ impl Server {
             (api.connections.share(CONNECTIONS_PER_ADDRESS), LogThrottle::default());
         let this = Arc::new(Self { api, listeners, connections, state, log_throttle });
         _ = this.api.agent.shared().edge.xds.set(Arc::downgrade(&this));
+        tokio::spawn(Arc::clone(&this).follow_settings());
         this
+    }
+
+    async fn follow_settings(self: Arc<Self>) {
+        loop {
+            let context = Arc::clone(&self.api.agent.view().context);
+            self.step(|state| state.machine.configure(&context));
+            self.api.agent.shared().context_changed.notified().await;
+        }
     }
 
     /// Changes the machine, and executes its outputs.

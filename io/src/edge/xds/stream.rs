@@ -117,7 +117,7 @@ fn answer(
             false => Err(Some(End::of_other_method())),
         };
         let Some(End { code, message }) = end else { return };
-        if code != Code::Ok {
+        if ![Code::Ok, Code::Unavailable].contains(&code) {
             server.warn(&format!("a stream from {} ends", from.ip()), &message);
         }
         let message = utf8_percent_encode(&message, ESCAPED).to_string();
@@ -174,6 +174,10 @@ impl<'a> Open<'a> {
             output.reserve_capacity(1);
             if may_be_due && output.capacity() != 0 {
                 let update = self.server.lock().machine.poll_update(self.id);
+                // The agent deregisters its own instances when it leaves. Its clients would get no further update.
+                if self.server.api.agent.view().is_leaving {
+                    return Err(Some(End::new(Code::Unavailable, "the agent is leaving")));
+                }
                 may_be_due = update.is_some();
                 if let Some(mut update) = update {
                     let rank = Rank::of("", update.len());

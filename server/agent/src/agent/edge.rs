@@ -203,6 +203,9 @@ async fn listen_xds(
     stop: &watch::Receiver<bool>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Failed> {
+    if config.xds_listen.is_empty() {
+        return Ok(());
+    }
     let shown = config.xds_listen.iter().map(|it| {
         let address = match &it.address {
             Listen::Tcp(addr) => addr.to_string(),

@@ -307,7 +307,7 @@ impl Reader {
     async fn confirm_empty(&mut self, access: Access, sample: &str) -> Result<(), Failure> {
         if access == Access::Filtered {
             return Err(Failure::Refusal(
-                "the access rules of the token hide all of it".to_owned(),
+                "the access rules of the token hide all of it. Instances also need node:read on their nodes".to_owned(),
             ));
         }
         if access == Access::Restricted && self.api.token().is_none() {

@@ -44,7 +44,7 @@ fn request(front: SocketAddr, path: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Changes the file under load. Then one request is under way during SIGTERM.
+/// Changes the file under load, twice in each round. Then one request is under way during SIGTERM.
 fn check(
     changes: u32,
     start: impl FnOnce(&Workplace) -> Command,
@@ -75,6 +75,9 @@ fn check(
             }
         });
         for n in 1..=changes {
+            // Such a pair of changes would bring the second signal during the reload.
+            agent.put("/v1/kv/n", "0");
+            thread::sleep(Duration::from_millis(10 * (n % 8) as u64));
             agent.put("/v1/kv/n", n.to_string());
             eventually(&format!("change {n} is served"), || served().ends_with(&format!("v{n}")));
         }
@@ -98,7 +101,7 @@ fn haproxy_in_a_namespace_loses_no_request() {
         command.arg(binary()).current_dir(&place.dir);
         command
     };
-    check(10, start, |it| {
+    check(8, start, |it| {
         _ = output(Command::new("pkill").args(["-P", &it.child.id().to_string()]));
     });
 }
@@ -121,5 +124,5 @@ fn haproxy_in_a_container_loses_no_request() {
         command.args(["run", "--network=host", "--name", &name, &name]);
         command
     };
-    check(100, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
+    check(25, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
 }

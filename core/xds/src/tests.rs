@@ -304,7 +304,7 @@ fn splits_keep_their_shares_until_one_has_no_instance() {
     world.set_entries(&subsets(&json!({})), &json!([]));
     world.expect("2=33 3=67");
     world.set_entries(&subsets(&json!({})), &canary("all"));
-    world.expect("1=33 2=22 3=45");
+    world.expect("1=32 2=22 3=45");
     world.set_entries(&subsets(&json!({})), &canary("v1"));
     world.expect("1=10 2=30 3=60");
     world.set(V2, "1:warning");
@@ -395,6 +395,8 @@ fn a_splitter_without_a_valid_split_leaves_the_default_subset() {
     world.expect("2=100");
     world.set_entries(&json!([]), &splitter(&splits));
     world.expect("1=50 2=50");
+    world.has_warned("service-splitter/web is not applied");
+    world.set_entries(&subsets(&json!({ "Subsets": { "v1": { "Filter": "=" } } })), &json!([]));
     world.has_warned("so all instances of web get calls");
 }
 

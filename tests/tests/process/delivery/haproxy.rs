@@ -77,7 +77,7 @@ fn check(
         for n in 1..=changes {
             // Such a pair of changes would bring the second signal during the reload.
             agent.put("/v1/kv/n", "0");
-            thread::sleep(Duration::from_millis(10 * (n % 8) as u64));
+            thread::sleep(Duration::from_millis(10 * u64::from(n % 8)));
             agent.put("/v1/kv/n", n.to_string());
             eventually(&format!("change {n} is served"), || served().ends_with(&format!("v{n}")));
         }
@@ -124,5 +124,5 @@ fn haproxy_in_a_container_loses_no_request() {
         command.args(["run", "--network=host", "--name", &name, &name]);
         command
     };
-    check(25, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
+    check(50, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
 }

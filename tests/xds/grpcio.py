@@ -203,7 +203,7 @@ def opens_channels_without_servers():
         time.sleep(10)
         assert new_program("shop", bootstrap(other_token)) == 9202
     # The agent's own instances still come and go.
-    attempt(BINARY, "services", "deregister", "-http-addr=127.0.0.1:8500", "-id=9009", "-token-file=c1/recovery.token")
+    api("agent/service/deregister/9009", host="127.0.0.1")
     reaches(web, 9010, 9011)
     servers[:] = secure_servers(*(f"-retry-join=127.0.1.{n}" for n in (1, 2, 3)))
     canary("shop", 0)

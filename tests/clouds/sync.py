@@ -126,6 +126,7 @@ assert steady()["ModifyIndex"] == row["ModifyIndex"]
 print("a restore is undone at once")
 tribune("snapshot", "save", "old.snap")
 follows({1, 10})
+time.sleep(3)  # The last change of the status also makes the sync read the catalog.
 tribune("snapshot", "restore", "old.snap")
 ready = lambda: {it["Service"]["Address"] for it in get("health/service/web-shop?consistent")[0]}
 eventually("the sync reads the catalog again", lambda: ready() == {"10.0.0.1", "10.0.0.10"}, 30)

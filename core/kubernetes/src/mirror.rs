@@ -89,6 +89,8 @@ impl Mirror {
             return Step::Wait(self.resumes_at);
         }
         if self.read_at <= now {
+            // A restore during this read needs another one.
+            self.read_at = now + READ_INTERVAL;
             return Step::Read;
         }
         for (name, refusal) in &mut self.refusals {
@@ -107,15 +109,9 @@ impl Mirror {
     /// # Errors
     ///
     /// An answer is invalid.
-    pub fn on_rows(
-        &mut self,
-        now: Instant,
-        services: &[u8],
-        checks: &[u8],
-    ) -> Result<(), LockLost> {
+    pub fn on_rows(&mut self, services: &[u8], checks: &[u8]) -> Result<(), LockLost> {
         self.rows = rows::parse(services, checks)
             .map_err(|it| LockLost(format!("the rows of the node are invalid: {it}")))?;
-        self.read_at = now + READ_INTERVAL;
         let known = self.rows.keys().filter_map(|it| rows::service_of(it));
         let all: Vec<_> = known.chain(self.source.service_names().cloned()).collect();
         self.source.changed.extend(all);

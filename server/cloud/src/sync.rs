@@ -168,7 +168,7 @@ impl Term<'_> {
                 Step::Read => {
                     let (services, checks) =
                         (read("/v1/catalog/node-services").await?, read("/v1/health/node").await?);
-                    self.mirror.borrow_mut().on_rows(now(), &services.body, &checks.body)?;
+                    self.mirror.borrow_mut().on_rows(&services.body, &checks.body)?;
                 }
                 Step::Write(body) => {
                     let reply =

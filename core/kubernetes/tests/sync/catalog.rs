@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tribune_base::time::Instant;
 use tribune_kubernetes::{Lock, Mirror, Selection};
 
 #[derive(Clone, Default)]
@@ -23,12 +22,10 @@ impl Catalog {
         Mirror::new(lock, selection)
     }
 
-    pub(crate) fn read_into(&self, mirror: &mut Mirror, now: Instant) {
+    pub(crate) fn read_into(&self, mirror: &mut Mirror) {
         let services = json!({ "Services": Vec::from_iter(self.rows.values().map(|it| &it.0)) });
         let checks = json!(Vec::from_iter(self.rows.values().filter_map(|it| it.1.as_ref())));
-        mirror
-            .on_rows(now, services.to_string().as_bytes(), checks.to_string().as_bytes())
-            .unwrap();
+        mirror.on_rows(services.to_string().as_bytes(), checks.to_string().as_bytes()).unwrap();
     }
 
     /// Returns the status and the body of the response. The token may not write the service `secret`.

@@ -136,7 +136,7 @@ impl World {
     /// Returns false if the sync has to start again.
     fn write(&mut self, mirror: &mut Mirror) -> bool {
         match mirror.poll(self.now) {
-            Step::Read => self.catalog.read_into(mirror, self.now),
+            Step::Read => self.catalog.read_into(mirror),
             Step::Write(body) => {
                 let (status, body) = if self.fault(30) {
                     self.late.push(body);

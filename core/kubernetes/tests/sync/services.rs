@@ -39,7 +39,7 @@ impl Setup {
     fn settle(&mut self) -> Vec<String> {
         for _ in 0..100 {
             match self.mirror.poll(self.now) {
-                Step::Read => self.catalog.read_into(&mut self.mirror, self.now),
+                Step::Read => self.catalog.read_into(&mut self.mirror),
                 Step::Write(body) => {
                     let (status, body) = self.catalog.transact(&body);
                     self.mirror.on_response(self.now, status, &body).unwrap();
@@ -238,4 +238,16 @@ fn a_document_that_is_no_list_does_not_count_as_an_empty_one() {
         mirror.source.on_bytes(Services, text.as_bytes()).unwrap();
         assert!(mirror.source.on_end(Services).is_err(), "{text}");
     }
+}
+
+#[test]
+fn a_restore_during_a_read_causes_another_one() {
+    let mut setup = Setup::new(Selection::default());
+    assert_eq!(setup.put(Services, service("web", &[])), PODS);
+    setup.mirror.read_again();
+    assert_eq!(setup.mirror.poll(setup.now), Step::Read);
+    setup.mirror.read_again();
+    setup.catalog.read_into(&mut setup.mirror);
+    setup.catalog.rows.clear();
+    assert_eq!(setup.settle(), PODS);
 }

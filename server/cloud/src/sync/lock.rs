@@ -138,17 +138,20 @@ async fn cluster_of(api: &ApiClient, node: &str) -> Result<Option<Option<String>
     Ok(nodes.get(0).map(mark))
 }
 
-/// Reads the lock once its index is greater than `index`, or after a while.
+/// Reads the lock once its index is greater than `index`, or after a while. A query that waits reads it as a prefix,
+/// because a restore raises the index of each list, but not that of a key which stays.
 pub(super) async fn read(
     api: &ApiClient,
     node: &str,
     index: u64,
 ) -> Result<(u64, Option<Pair>), String> {
-    let (key, index) = (key(node), index.to_string());
-    let found = timeout(TTL * 4, api.read_keys(&key, &[("index", &index), ("wait", "30s")])).await;
-    let (index, mut pairs) =
+    let (key, known) = (key(node), index.to_string());
+    let waiting = [("recurse", ""), ("index", &known), ("wait", "30s")];
+    let query = if index == 0 { &[][..] } else { &waiting };
+    let found = timeout(TTL * 4, api.read_keys(&key, query)).await;
+    let (index, pairs) =
         found.map_err(|_| "Tribune does not answer")?.map_err(|it| format!("Tribune: {it}"))?;
-    Ok((index, pairs.pop()))
+    Ok((index, pairs.into_iter().find(|it| it.key == key)))
 }
 
 impl From<String> for Ended {

@@ -53,7 +53,7 @@ fn execute(pools: &mut Pools, now: Instant, from: SocketAddr, output: Output) {
     match output {
         // A real member sends packets over UDP, and exchanges over TCP.
         Output::Packet { to, bytes } if let Some(pool) = pools.get_mut(&to) => {
-            pool.handle_packet(now, from, bytes)
+            pool.handle_packet(now, from, bytes);
         }
         Output::Exchange { id, to, request, .. } => {
             let response = pools.get_mut(&to).and_then(|it| it.handle_exchange(now, from, request));

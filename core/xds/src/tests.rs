@@ -71,7 +71,7 @@ impl World {
         while let Some(output) = self.machine.poll_output() {
             match output {
                 Output::Ask(it) if it.pause.is_zero() && !it.parameters.contains("index=") => {
-                    self.answer(*it)
+                    self.answer(*it);
                 }
                 Output::Ask(it) => _ = self.queries.insert(it.id, *it),
                 Output::Cancel(id) => _ = self.queries.remove(&id),
@@ -484,7 +484,7 @@ fn streams_share_queries_and_only_the_entries_outlast_them() {
     let mut world = World::following("1");
     let len = world.machine.shared_len();
     (2..100).for_each(|it| {
-        world.send(it, &client::request(Kind::Endpoints, &["web"], "secret", "", None))
+        world.send(it, &client::request(Kind::Endpoints, &["web"], "secret", "", None));
     });
     assert_eq!((world.queries.len(), world.machine.shared_len()), (4, len));
     (1..100).for_each(|it| world.machine.close(world.now, StreamId(it)));

@@ -137,6 +137,10 @@ impl World<'_> {
         {
             self.views.push((now, view));
         }
+        // A state lasts only while the agent has it, and an agent that restarts has to get it again.
+        if let Some(last) = self.views.last_mut().filter(|_| view.is_none()) {
+            last.0 = now;
+        }
         for (name, mut priorities) in self.inbox.take().into_iter().flat_map(|it| it.resources) {
             self.trace.note(now, "program", format_args!("{name}: {priorities:?}"));
             assert!(priorities.len() <= 1, "{name} has a failover at {now:?}");
@@ -150,9 +154,7 @@ impl World<'_> {
                 self.views.drain(..at);
             }
         }
-        if let Some((since, lasting)) =
-            self.views.last().filter(|_| view.is_some() && !self.is_revoked)
-        {
+        if let Some((since, lasting)) = self.views.last().filter(|_| !self.is_revoked) {
             let got = self.ports("web");
             assert!(
                 now < *since + PUSH_MAX || got == *lasting,
@@ -284,7 +286,7 @@ async fn change(time: Duration, mut rng: Rng) {
                     WEB_PORT + rng.below(5) as u16,
                     ["passing", "warning", "critical", "critical"][n as usize - 1],
                 )
-                .await
+                .await;
             }
         }
         let pause = if rng.chance(1, 10) { 5_000 } else { 200 };

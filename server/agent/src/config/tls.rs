@@ -10,7 +10,7 @@ use tribune_io::tls::{self, Files};
 use super::check::Checker;
 use super::key;
 use super::merge::Settings;
-use super::runtime::{Config, Listen};
+use super::runtime::{Config, Listen, XdsListen};
 use super::schema::Setting;
 
 /// The settings of TLS.
@@ -135,16 +135,7 @@ impl Checker<'_> {
             is_secure || it.files.ca_file.is_some() || it.files.ca_path.is_some()
         };
         let has_certificate = |it: &tls::Settings| is_issued || it.files.cert_file.is_some();
-        let has_plain_http = config.http_listen.iter().any(|it| matches!(it, Listen::Tcp(_)));
-        for xds in &mut config.xds_listen {
-            // A program on this machine needs no TLS for xDS if it needs none for the same data over HTTP.
-            let Listen::Tcp(address) = xds.address else { continue };
-            let is_exempt = address.ip().is_loopback() && has_plain_http;
-            xds.has_tls = self.flag("xds_tls", has_certificate(https) && !is_exempt);
-        }
-        if config.xds_listen.iter().any(|it| it.has_tls) && !has_certificate(https) {
-            self.report("xds_tls", "xds_tls needs cert_file and key_file, or secure");
-        }
+        self.secure_xds(&mut config.xds_listen, &config.http_listen, has_certificate(https));
         let serves_https = config.serves_tls();
         // The test servers of client libraries set the port without a certificate.
         if !config.https_listen.is_empty() && !has_certificate(https) {
@@ -204,6 +195,20 @@ impl Checker<'_> {
             self.report(path, message);
         }
         self.check_certificates(config);
+    }
+
+    /// Decides which listeners for xDS use TLS.
+    fn secure_xds(&mut self, listeners: &mut [XdsListen], http: &[Listen], has_certificate: bool) {
+        let has_plain_http = http.iter().any(|it| matches!(it, Listen::Tcp(_)));
+        for xds in &mut *listeners {
+            // A program on this machine needs no TLS for xDS if it needs none for the same data over HTTP.
+            let Listen::Tcp(address) = xds.address else { continue };
+            let is_exempt = address.ip().is_loopback() && has_plain_http;
+            xds.has_tls = self.flag("xds_tls", has_certificate && !is_exempt);
+        }
+        if listeners.iter().any(|it| it.has_tls) && !has_certificate {
+            self.report("xds_tls", "xds_tls needs cert_file and key_file, or secure");
+        }
     }
 
     /// Verifies the agent's own certificates as its peers will. They may trust other authorities, and a build

@@ -114,9 +114,7 @@ pub fn perform_within(
         | AgentCall::Log(_)
         | AgentCall::Host { .. }
         | AgentCall::Xds { .. }
-        | AgentCall::Diagnose { .. } => {
-            read(Error::not_found("this agent does not run in a process of its own").into())
-        }
+        | AgentCall::Diagnose { .. } => read(Error::not_found(NO_PROCESS).into()),
         AgentCall::Leave | AgentCall::Reload | AgentCall::SetToken(..) => {
             read(Response::empty(200))
         }
@@ -141,3 +139,5 @@ fn changed<E: Into<Error>>(result: Result<ChangeSeq, E>) -> (Response, Option<Ch
         Err(error) => (error.into().into(), None),
     }
 }
+
+const NO_PROCESS: &str = "this agent does not run in a process of its own";

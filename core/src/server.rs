@@ -47,7 +47,7 @@ use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{Freshness, ViewVersion};
 use bootstrap::Bootstrap;
-use consensus::{Consensus, LeaderClock, is_transfer};
+use consensus::{Consensus, LeaderClock};
 use discovery::Discovery;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
@@ -166,10 +166,7 @@ impl Server {
             ServerMessage::Raft(cluster, message) | ServerMessage::Vote(cluster, message, _)
                 if consensus.cluster() == Some(cluster) =>
             {
-                if is_transfer(&message) {
-                    cx.on_leader_transfer();
-                }
-                consensus.update(cx, |raft, now| raft.step(now, from, message));
+                consensus.step(cx, from, message);
             }
             // The logs of two clusters have nothing in common. A server without a log may have lost one: it
             // has no cluster until a leader admits it.

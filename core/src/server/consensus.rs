@@ -28,6 +28,8 @@ pub(crate) struct Consensus {
     disk_full: bool,
     /// Whether this server refuses proposals, because it is about to transfer its leadership.
     is_resigning: bool,
+    /// Whether another server has asked for pre-votes since the last message of the leader.
+    is_leader_doubted: bool,
     /// The last entries of the two newest snapshots, older first. The log is kept from the older one on, because
     /// it replaces the newer one if that is damaged.
     snapshots: (Index, Index),
@@ -92,6 +94,7 @@ impl Consensus {
             recovering,
             disk_full: false,
             is_resigning: false,
+            is_leader_doubted: false,
             snapshots: (snapshot, snapshot),
             clock: None,
             retry_at: Instant::NEVER,
@@ -124,6 +127,22 @@ impl Consensus {
         }
         cx.directory.set_leader(self.other_leader());
         result
+    }
+
+    /// Passes a message of another server to Raft, and notices whether the leader hands its leadership over.
+    pub(crate) fn step(&mut self, cx: &mut Cx, from: ServerId, message: raft::Message) {
+        use raft::Message::{RequestPreVote, RequestVote, TimeoutNow};
+        let before = self.other_leader();
+        let is_transfer =
+            matches!(message, TimeoutNow { .. } | RequestVote { transfer: Some(_), .. });
+        self.is_leader_doubted = matches!(message, RequestPreVote { .. })
+            || self.is_leader_doubted && before != Some(from);
+        self.update(cx, |raft, now| raft.step(now, from, message));
+        // The request for votes may have been lost. Only the election of a transfer has no pre-vote.
+        let is_replaced = before.zip(self.other_leader()).is_some_and(|(old, new)| old != new);
+        if is_transfer || is_replaced && !self.is_leader_doubted {
+            cx.on_leader_transfer();
+        }
     }
 
     /// A probe of the leader has ended.
@@ -333,14 +352,6 @@ impl Consensus {
         let Some((_, former)) = configuration.clusters.split_last() else { return false };
         configuration.is_member(id) && tags.cluster.is_some_and(|it| former.contains(&it))
     }
-}
-
-/// Whether a message shows that the leader hands its leadership over.
-pub(super) const fn is_transfer(message: &raft::Message) -> bool {
-    matches!(
-        message,
-        raft::Message::TimeoutNow { .. } | raft::Message::RequestVote { transfer: Some(_), .. }
-    )
 }
 
 /// The minimum pause before a retry at a known leader. Jitter makes it up to twice as long.

@@ -6,11 +6,12 @@ use tribune_api::http::Method::Put;
 use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::Duration;
-use tribune_core::PoolKind;
+use tribune_core::{PoolKind, ServerMessage};
 use tribune_gossip::message::{Alive, Message};
+use tribune_raft::Message::RequestVote;
 use tribune_state::{Format, restore};
 
-use crate::world::{World, secs};
+use crate::world::{Sent, World, secs};
 
 #[test]
 fn no_write_at_another_agent_fails_while_each_server_restarts() {
@@ -26,6 +27,27 @@ fn no_write_at_another_agent_fails_while_each_server_restarts() {
             world.start(&server);
             world.run(secs(2));
         }
+    }
+}
+
+/// The first message to a server that has restarted is lost with the old connection.
+#[test]
+fn no_untracked_write_fails_at_a_follower_that_misses_the_election_of_a_transfer() {
+    const fn is_vote_request(sent: &Sent) -> bool {
+        matches!(sent, Sent::Message(ServerMessage::Raft(_, RequestVote { .. })))
+    }
+    let even: fn(u64, &Sent) -> bool = |n, it| n % 2 == 0 && is_vote_request(it);
+    for loses in [even, |n, it| n % 2 == 1 && is_vote_request(it)] {
+        let mut world = World::of(3);
+        world.tracks_writes = false;
+        for server in world.names() {
+            world.stop(&server);
+            world.start(&server);
+        }
+        world.run(secs(6));
+        world.losses.messages = Some(loses);
+        let leader = world.leader().unwrap();
+        stop_under_load(&mut world, &leader);
     }
 }
 

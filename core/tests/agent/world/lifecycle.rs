@@ -25,7 +25,9 @@ impl World {
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;
         let agent = host.agent.insert(Agent::new(config, restored, seed, now));
-        agent.track_writes(tribune_base::id::Uuid(seed.into()));
+        if self.tracks_writes {
+            agent.track_writes(tribune_base::id::Uuid(seed.into()));
+        }
         if let Some(tls) = self.tls {
             agent.handle(now, Input::Security(Box::new(Security { tls, ..Security::default() })));
         }

@@ -53,6 +53,8 @@ pub struct World {
     pub losses: Losses,
     /// How agents use TLS. A change takes effect when an agent starts.
     pub tls: Option<TlsStatus>,
+    /// Whether agents ask what became of their writes, as from format 2 on. A change takes effect when an agent starts.
+    pub tracks_writes: bool,
     /// Whether LAN packets are also delivered to the WAN pool.
     pub misrouting: bool,
     /// Whether the answer to each forwarded request is only its first piece, as for a long list.
@@ -143,6 +145,7 @@ impl World {
             join_target: Some("n1".to_owned()),
             losses: Losses::default(),
             tls: None,
+            tracks_writes: true,
             misrouting: false,
             in_pieces: false,
             forwards: 0,

@@ -40,7 +40,7 @@ pub(crate) async fn remove_copies(
         terminal.line(format!("Nodes whose copies were removed from {side}: {count}"));
     }
     if record::load(tribune).await != Ok((Shared::default(), 0))
-        && let Err(error) = record::save(tribune, &Shared::default(), None).await
+        && let Err(error) = record::delete(tribune).await
     {
         terminal.note(format!("The list of shared nodes stays: {error}"));
     }

@@ -77,8 +77,12 @@ impl Bridge {
     }
 
     /// Learns what imports and other bridges have recorded. Read the record between observations and their poll.
-    pub(super) fn on_record(&mut self, record: Shared) {
+    /// `None`: the record is missing, which frees no row.
+    pub(super) fn on_record(&mut self, record: Option<Shared>) {
+        let Some(record) = record else { return self.saved = Shared::default() };
         if record != self.saved {
+            // The writer has seen a deletion on both sides, which this bridge may have missed.
+            self.shared.forget_removed(&self.saved, &record);
             self.shared.merge(record.clone());
             self.saved = record;
         }

@@ -130,7 +130,7 @@ async fn mirror(
                 continue;
             }
         };
-        bridge.on_record(record);
+        bridge.on_record((index != 0).then_some(record));
         let due = bridge.poll(now());
         if next_record <= now()
             && let Err(error) = update_record(apis, &mut bridge, index).await
@@ -211,7 +211,7 @@ async fn update_record(
     }
     if bridge.is_ready()
         && bridge.shared != bridge.saved
-        && record::save(tribune, &bridge.shared, Some(index)).await?
+        && record::save(tribune, &bridge.shared, index).await?
     {
         bridge.saved.clone_from(&bridge.shared);
     }

@@ -13,7 +13,7 @@ use super::{TICK, read};
 use crate::http;
 use crate::object::text;
 
-/// Returns the list and its index. It is empty if the token may not read it.
+/// Returns the list and its index. The index is 0 if the key is missing, or if the token may not read it.
 pub(super) async fn load(tribune: &ApiClient) -> Result<(Shared, u64), String> {
     let reply = read::ask(tribune, PATH, &[]).await?;
     if matches!(reply.status, 403 | 404) {
@@ -24,26 +24,19 @@ pub(super) async fn load(tribune: &ApiClient) -> Result<(Shared, u64), String> {
     Ok((serde_json::from_slice(&value).map_err(failed)?, pair["ModifyIndex"].as_u64().unwrap_or(0)))
 }
 
-/// Returns false if the list no longer has `index`, or after a rate limit.
-pub(super) async fn save(
-    tribune: &ApiClient,
-    shared: &Shared,
-    index: Option<u64>,
-) -> Result<bool, String> {
-    let (method, body) = if *shared == Shared::default() {
-        (Method::DELETE, String::new())
-    } else {
-        (Method::PUT, json!(shared).to_string())
-    };
-    let index = index.map(|it| it.to_string());
-    let query = index.as_deref().map(|it| ("cas", it));
+/// Returns false if the list no longer has `index`, or after a rate limit. An empty list keeps its key, so that a
+/// bridge can tell it from a lost one.
+pub(super) async fn save(tribune: &ApiClient, shared: &Shared, index: u64) -> Result<bool, String> {
+    let (index, body) = (index.to_string(), json!(shared).to_string());
+    let query = [("cas", index.as_str())];
     let reply =
-        http::ask(tribune, &method, &format!("/v1/{PATH}"), query.as_slice(), body.into()).await?;
-    if index.is_some() && http::is_limited(&reply) {
-        Ok(false)
-    } else {
-        reply.json().map_err(failed)
-    }
+        http::ask(tribune, &Method::PUT, &format!("/v1/{PATH}"), &query, body.into()).await?;
+    if http::is_limited(&reply) { Ok(false) } else { reply.json().map_err(failed) }
+}
+
+pub(super) async fn delete(tribune: &ApiClient) -> Result<bool, String> {
+    let reply = http::ask(tribune, &Method::DELETE, &format!("/v1/{PATH}"), &[], "".into()).await?;
+    reply.json().map_err(failed)
 }
 
 pub(crate) async fn edit(tribune: &ApiClient, change: impl Fn(&mut Shared)) -> Result<(), String> {
@@ -51,7 +44,7 @@ pub(crate) async fn edit(tribune: &ApiClient, change: impl Fn(&mut Shared)) -> R
         let (old, index) = load(tribune).await?;
         let mut new = old.clone();
         change(&mut new);
-        if new == old || save(tribune, &new, Some(index)).await? {
+        if new == old || save(tribune, &new, index).await? {
             return Ok(());
         }
         sleep(TICK).await;

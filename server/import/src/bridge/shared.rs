@@ -36,10 +36,7 @@ impl Shared {
         source: &Objects,
         target: &Objects,
     ) {
-        let after = Self::of(journal.copies());
-        for (node, rows) in &before.0 {
-            rows.iter().filter(|it| !after.has(node, it)).for_each(|it| self.forget(node, it));
-        }
+        self.forget_removed(before, &Self::of(journal.copies()));
         // The journal alone may be outdated: after a deletion on both sides, Tribune can use a name again.
         let is_in_source = |id: &Id| source.get(id).is_some_and(|it| it.omission.is_none());
         let found = target.iter().filter(|(id, it)| {
@@ -84,6 +81,13 @@ impl Shared {
     pub(super) fn forget(&mut self, node: &str, row: &Row) {
         self.0.entry(node.to_owned()).or_default().remove(row);
         self.0.retain(|_, it| !it.is_empty());
+    }
+
+    /// Forgets the rows that `before` has and `after` lacks.
+    pub(super) fn forget_removed(&mut self, before: &Self, after: &Self) {
+        for (node, rows) in &before.0 {
+            rows.iter().filter(|it| !after.has(node, it)).for_each(|it| self.forget(node, it));
+        }
     }
 
     /// The rest of a shared node that the other side has deleted: the services that only this side has had.

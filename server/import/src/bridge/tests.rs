@@ -205,7 +205,7 @@ impl World {
                 self.bridge.observe(side, it);
             }
         }
-        self.bridge.on_record(self.record.clone());
+        self.bridge.on_record(Some(self.record.clone()));
         let mut due = self.bridge.poll(self.now);
         // A service with too much metadata is refused for good.
         let count = due.iter().filter(|it| !it.1.node.starts_with("full")).count();
@@ -427,6 +427,26 @@ fn a_node_that_both_sides_register_has_all_services_and_a_side_deletes_only_its_
         world.deleted.push((side, "rds".to_owned(), Row::Node));
         world.settle(|_| {});
         assert_eq!(copies(&world), [["rds/web", ""], ["", "rds/db"]][side as usize]);
+    }
+}
+
+#[test]
+fn a_name_that_an_import_has_freed_is_mirrored_although_the_bridge_has_missed_its_deletion() {
+    for (is_freed, want) in [(true, "rds/db"), (false, "")] {
+        let mut world = World::new(0);
+        world.import("rds");
+        world.settle(|_| {});
+        world.clusters[Side::Consul as usize].leave("rds");
+        world.settle(|_| {});
+        // Between two observations, an import prunes the node, and a program registers it again.
+        if is_freed {
+            world.record = Shared::default();
+        } else {
+            world.bridge.on_record(None);
+            assert_ne!(world.bridge.shared, world.bridge.saved, "a lost record is written again");
+        }
+        world.settle(|_| {});
+        assert_eq!(world.healthy(Side::Consul, true, |_| true).join(" "), want);
     }
 }
 

@@ -66,7 +66,7 @@ fn an_imported_node_gets_its_failures_and_stays_deleted() {
     deregister(old, "c");
     deregister(old, "d");
     import(new, &as_root(old, "-only=catalog -prune"), 0);
-    eventually("an empty record", || value(new, "service/bridge/shared").is_empty());
+    eventually("an empty record", || value(new, "service/bridge/shared") == "{}");
     register(new, "a", "a", "passing");
     shows(old, "a", "a*");
 }

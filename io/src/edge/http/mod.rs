@@ -26,7 +26,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tracing::{debug, warn};
+use tracing::debug;
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::cached::Retraction;
@@ -35,16 +35,16 @@ use tribune_api::http::{Request, Response};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_api::{acl, flags};
 use tribune_base::secret::Secret;
-use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::account::Share;
 use crate::address;
+use crate::edge::accept;
 use crate::edge::execute::{Execution, execute_counted};
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections, Refusal};
-use crate::net::{Listener, Peer, Stream};
+use crate::net::{Listener, Stream};
 use crate::observe::monitor::Monitor;
 use connection::serve;
 use head::Head;
@@ -101,7 +101,7 @@ impl Api {
 pub type Reloads = mpsc::Sender<oneshot::Sender<Result<(), String>>>;
 
 /// Accepts and serves connections until `stop` is true. Returns when all responses are sent.
-pub async fn listen<L>(listener: L, api: Arc<Api>, mut stop: watch::Receiver<bool>)
+pub async fn listen<L>(mut listener: L, api: Arc<Api>, mut stop: watch::Receiver<bool>)
 where
     L: Listener,
     L::Stream: Stream,
@@ -109,22 +109,9 @@ where
     let mut refusals = Refusals::default();
     let mut tasks = JoinSet::new();
     let mut is_refusing = false;
-    while !*stop.borrow() {
-        let accepted = tokio::select! {
-            biased;
-            _ = stop.changed() => break,
-            _ = tasks.join_next(), if !tasks.is_empty() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, Peer { address: from }) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // The process probably has too many open files. An immediate attempt would fail too.
-                warn!(%error, "cannot accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+    while let Some((stream, from)) =
+        accept::next(&mut listener, "HTTP", &mut tasks, &mut stop).await
+    {
         let admitted = match api.admit(from, L::HAS_TLS) {
             Err(Refusal::Agent) if !is_refusing => spare::admit_later(&api, from, L::HAS_TLS).await,
             admitted => admitted,
@@ -317,6 +304,3 @@ async fn reload(api: &Api) -> Result<Response, Error> {
 
 /// The allowed values of [`Api::head_len_max`].
 pub const HEAD_LEN: RangeInclusive<usize> = 8 << 10..=400 << 10;
-
-/// The pause after an error of the listener.
-pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);

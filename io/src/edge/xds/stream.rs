@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 use tribune_api::error::Error;
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_base::secret::Secret;
@@ -24,31 +24,18 @@ use tribune_xds::{Code, End, PATH, Requests, StreamId};
 use super::Server;
 use super::authority::with_plain_authority;
 use crate::account::Share;
-use crate::edge::http::ACCEPT_RETRY;
-use crate::net::{Listener, Peer, Stream};
+use crate::edge::accept;
+use crate::net::{Listener, Stream};
 
 /// Accepts and serves connections until `stop` is true. Clients then keep their endpoints, and connect again.
-pub async fn listen<L>(listener: L, server: Arc<Server>, mut stop: watch::Receiver<bool>)
+pub async fn listen<L>(mut listener: L, server: Arc<Server>, mut stop: watch::Receiver<bool>)
 where
     L: Listener,
     L::Stream: Stream,
 {
     let mut tasks = JoinSet::new();
-    while !*stop.borrow() {
-        let accepted = tokio::select! {
-            biased;
-            _ = stop.changed() => break,
-            _ = tasks.join_next(), if !tasks.is_empty() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, Peer { address: from }) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                warn!(%error, "cannot accept an xDS connection");
-                sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+    while let Some((stream, from)) = accept::next(&mut listener, "xDS", &mut tasks, &mut stop).await
+    {
         let account = server.api.agent.protection().account();
         let len = (2 + usize::from(L::HAS_TLS)) * CONNECTION_LEN;
         let share = account.take(Purpose::Connections, Rank::Urgent, len);

@@ -306,9 +306,11 @@ impl Reader {
     /// rows are hidden, so it also reads the path `sample`, which must be neither refused nor an empty list.
     async fn confirm_empty(&mut self, access: Access, sample: &str) -> Result<(), Failure> {
         if access == Access::Filtered {
-            return Err(Failure::Refusal(
-                "the access rules of the token hide all of it. Instances also need node:read on their nodes".to_owned(),
-            ));
+            let of_nodes = ". Instances also need node:read on their nodes";
+            let hint = if sample == "/v1/catalog/services" { of_nodes } else { "" };
+            return Err(Failure::Refusal(format!(
+                "the access rules of the token hide all of it{hint}"
+            )));
         }
         if access == Access::Restricted && self.api.token().is_none() {
             let reply = self.get(sample, &[]).await?;
@@ -358,7 +360,8 @@ impl Rows {
         let is_omitted =
             |it: &&What| matches!(it, What::Key(key) if !self.by_key.contains_key(key));
         for what in operations.iter().filter(is_omitted) {
-            self.refusals.entry(what.clone()).or_insert_with(|| "Permission denied".to_owned());
+            let reason = "Permission denied: the token lacks key:read on it";
+            self.refusals.entry(what.clone()).or_insert_with(|| reason.to_owned());
         }
     }
 

@@ -23,7 +23,7 @@ use crate::progress::{Progress, State};
 use crate::report::{Outbox, Report};
 use crate::settings::{Form, Mode, Settings};
 use crate::source::{Place, Source};
-use crate::supervise::{Program, Reload};
+use crate::supervise::Program;
 use crate::template::{Environment, Hindrance, Rendering};
 
 /// The ways to the other parts of the process.
@@ -73,8 +73,6 @@ pub(crate) struct Delivery {
     /// Whether systemd was told that all outputs exist.
     is_ready: bool,
     has_program: bool,
-    /// When the program may get its next signal to reload.
-    next_signal: Instant,
     /// The index and the version of the keys that were last applied.
     applied: (u64, String),
 }
@@ -96,9 +94,6 @@ enum Content {
 /// How long the start waits for the cluster before it takes the last good copy.
 const COPY_AFTER: Duration = Duration::from_secs(3);
 
-/// The least time between two signals to reload. `HAProxy` drops a signal that arrives while it starts or reloads.
-const SIGNAL_PAUSE: Duration = Duration::from_secs(1);
-
 impl Delivery {
     pub(crate) fn new(settings: Settings, api: ApiClient) -> Self {
         let names: Vec<_> = settings.outputs.iter().map(|it| it.name.as_str()).collect();
@@ -118,7 +113,6 @@ impl Delivery {
             uses_copy: false,
             is_ready: false,
             has_program: false,
-            next_signal: Instant::now(),
             applied: Default::default(),
             settings,
             api,
@@ -132,7 +126,6 @@ impl Delivery {
         settings.timeout = settings.timeout.filter(|_| !self.progress.has_all());
         let mut next = Self::new(settings, api);
         (next.applied, next.has_program) = (self.applied, self.has_program);
-        next.next_signal = self.next_signal;
         next.progress.inherit(&self.progress);
         for output in &next.settings.outputs {
             let earlier = self.settings.outputs.iter().find(|it| it.name == output.name);
@@ -367,15 +360,6 @@ impl Delivery {
         if std::mem::replace(&mut self.has_program, true) && !program.splay.is_zero() {
             let pause = entropy::draw().unwrap_or_default() % program.splay.as_nanos();
             sleep(Duration::from_nanos(pause as u64)).await;
-        }
-        if has_changes
-            && matches!(program.reload, Reload::Signal(_))
-            && Instant::now() < self.next_signal
-        {
-            sleep_until(self.next_signal).await;
-        }
-        if has_changes || !self.is_ready {
-            self.next_signal = Instant::now() + SIGNAL_PAUSE;
         }
         let (done, is_done) = oneshot::channel();
         _ = links.orders.send(Order::Run { program: program.into(), has_changes, done }).await;

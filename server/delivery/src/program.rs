@@ -2,8 +2,10 @@
 
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
+use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 use tribune_client::program::{ending, exit_code};
 use tribune_client::supervisor::signals::Signals;
 use tribune_client::supervisor::{ProcessGroup, Signal};
@@ -27,7 +29,7 @@ pub(crate) async fn run(
     mut orders: mpsc::Receiver<Order>,
     reload: &Notify,
 ) -> u8 {
-    let (mut group, mut unanswered) = (None, None);
+    let (mut group, mut unanswered, mut loaded_at) = (None, None, None);
     loop {
         let action = tokio::select! {
             biased;
@@ -41,6 +43,12 @@ pub(crate) async fn run(
                 Order::Exit(code) => supervisor.on_exit(code),
             },
         };
+        if let Some(at) = loaded_at.take_if(|_| action.as_ref().is_some_and(Action::signals)) {
+            sleep_until(at).await;
+        }
+        if action.as_ref().is_some_and(Action::begins_loading) {
+            loaded_at = Some(Instant::now() + LOADING);
+        }
         match (action, &mut group) {
             (Some(Action::Exit(code)), _) => return code,
             (Some(Action::ReadSettings), _) => reload.notify_one(),
@@ -79,3 +87,6 @@ async fn end(running: &mut Option<ProcessGroup>, is_unasked: bool) -> u8 {
     *running = None;
     if is_interrupted { INTERRUPTED } else { exit_code(status) }
 }
+
+/// How long a program gets no signal while it loads its files. `HAProxy` would drop it, also the one to stop.
+const LOADING: Duration = Duration::from_secs(1);

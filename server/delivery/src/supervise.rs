@@ -50,6 +50,18 @@ pub(crate) enum Action {
     Exit(u8),
 }
 
+impl Action {
+    /// Whether the program gets a signal.
+    pub(crate) const fn signals(&self) -> bool {
+        matches!(self, Self::Pass(_) | Self::Reload(_) | Self::Stop(..))
+    }
+
+    /// Whether a program that reloads by a signal begins to load its files.
+    pub(crate) const fn begins_loading(&self) -> bool {
+        matches!(self, Self::Reload(_) | Self::Start(Program { reload: Reload::Signal(_), .. }))
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     own: OwnSignals,

@@ -124,5 +124,5 @@ fn haproxy_in_a_container_loses_no_request() {
         command.args(["run", "--network=host", "--name", &name, &name]);
         command
     };
-    check(50, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
+    check(8, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
 }

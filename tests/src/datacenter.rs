@@ -3,7 +3,7 @@
 use std::fs;
 use std::ops::{Deref, DerefMut};
 
-use crate::agent::{Agent, Place, eventually};
+use crate::agent::{Agent, Place, binary, eventually};
 use crate::cluster::Cluster;
 use crate::secure::secret;
 
@@ -62,7 +62,10 @@ impl Datacenter {
         configure(&mut all.client);
         all.client.spawn();
         all.client.wait_until_ready();
-        all.put_client_at_follower();
+        // The server of a client agent is found by its views, which an earlier release may lack.
+        if all.client.binary == binary() {
+            all.put_client_at_follower();
+        }
         all
     }
 

@@ -190,7 +190,9 @@ async fn ask_over(server: &Server, question: &Message, transport: Transport) -> 
             }
         }
     };
-    let answer = timeout(Duration::from_secs(5), answer).await.expect("the server did not respond");
+    // A loop of recursors takes a second of processor time. The timeouts that tests must not reach are a minute.
+    let answer =
+        timeout(Duration::from_secs(30), answer).await.expect("the server did not respond");
     (Message::from_vec(&answer).unwrap(), answer.len())
 }
 

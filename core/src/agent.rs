@@ -396,6 +396,7 @@ impl Agent {
                 membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
             }
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
+            Call::Servers if cx.directory.take_shut_out() => Ok(Reply::Servers(Vec::new())),
             Call::Servers => Ok(Reply::Servers(membership.lan().answering_servers())),
             Call::ClusterKeys(address) => {
                 let (target, origin) = (Target::Address(address), Origin::ClusterKeys(id));
@@ -535,9 +536,7 @@ impl Agent {
             }
             PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
             PoolEvent::Joined(id, result) => {
-                if result.is_ok() {
-                    cx.directory.forget_silence();
-                }
+                cx.directory.on_joined(result.is_ok(), |name| membership.lan().is_suspect(name));
                 cx.finish(id, result);
             }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),

@@ -69,7 +69,8 @@ pub enum Call {
         /// The pool.
         pool: PoolKind,
     },
-    /// List the servers of this datacenter that are alive, unless none of them answers the probes of this agent.
+    /// List the servers of this datacenter that are alive. The list is empty if none of them answers the probes of
+    /// this agent, and once after it has missed them and failed to join.
     Servers,
     /// Get the cluster keys of the server at this address.
     ClusterKeys(SocketAddr),

@@ -40,6 +40,8 @@ pub(crate) struct ServerDirectory {
     successor: Option<ClusterId>,
     /// How many calls have failed. Later failures come later in the order.
     failures: u64,
+    /// Whether a join has failed while the servers were silent, and nothing was heard of a server since.
+    is_shut_out: bool,
     /// When the order of equally near servers is drawn again.
     rebalance_at: Instant,
     /// The network coordinates of all agents.
@@ -117,6 +119,7 @@ impl ServerDirectory {
             cluster: None,
             successor: None,
             failures: 0,
+            is_shut_out: false,
             rebalance_at: next_rebalance(now, rng),
         }
     }
@@ -211,6 +214,7 @@ impl ServerDirectory {
             tie_breaker: before.map_or_else(|| draw_tie_breaker(rng), |it| it.tie_breaker),
         };
         self.servers.insert(id, server);
+        self.is_shut_out = false;
         self.restore_displaced();
         self.choose_cluster();
         ids
@@ -270,6 +274,7 @@ impl ServerDirectory {
 
     /// The server has answered a call.
     pub(crate) fn mark_reachable(&mut self, id: ServerId) {
+        self.is_shut_out = false;
         if let Some(server) = self.servers.get_mut(&id) {
             (server.unreachable_until, server.is_silent) = (Instant::START, false);
         }
@@ -283,9 +288,19 @@ impl ServerDirectory {
         self.choose_cluster();
     }
 
-    /// This agent has joined the pool, so it knows the current addresses.
-    pub(crate) fn forget_silence(&mut self) {
-        self.servers.values_mut().for_each(|it| it.is_silent = false);
+    /// An attempt to join has ended. After a success, this agent knows the current addresses.
+    pub(crate) fn on_joined(&mut self, succeeded: bool, is_suspect: impl Fn(&str) -> bool) {
+        if succeeded {
+            self.servers.values_mut().for_each(|it| it.is_silent = false);
+        } else {
+            self.is_shut_out = self.are_silent(is_suspect);
+        }
+    }
+
+    /// Whether this agent has missed the servers and failed to join them, since the last call. If they have another
+    /// gossip key, this shows long before the agent has probed each of them.
+    pub(crate) const fn take_shut_out(&mut self) -> bool {
+        std::mem::replace(&mut self.is_shut_out, false)
     }
 
     /// Whether no server of this datacenter is known, or most do not answer calls or probes. They may have moved.

@@ -49,6 +49,9 @@ pub struct Application {
     round: Round,
     /// Whether [`Round::Patient`] follows after a failure.
     may_join: bool,
+    /// When this round began, and how long it may take until no further server is asked.
+    began: Instant,
+    round_max: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -77,14 +80,20 @@ pub enum ApplicationStep {
 impl Applicant {
     /// Asks with the token.
     pub fn join(self, servers: Vec<SocketAddr>, now: Instant) -> Application {
-        let round = Round::Patient(now + FAILURE_DETECTION_MAX);
-        Application { applicant: self, servers, asked: 0, round, may_join: false }
+        self.apply(servers, Round::Patient(now + FAILURE_DETECTION_MAX))
     }
 
     /// Asks with the previous certificate, and with the token if the servers no longer accept that.
     pub const fn renew(self, previous: &Standing, servers: Vec<SocketAddr>) -> Application {
-        let round = Round::Certificate(previous.version);
-        Application { applicant: self, servers, asked: 0, round, may_join: false }
+        self.apply(servers, Round::Certificate(previous.version))
+    }
+
+    /// Like [`renew`](Self::renew), for [`Due::Pool`]. The application ends at a server that stays silent, because all
+    /// servers may have moved. The next one has their current addresses, and begins with another server.
+    pub const fn renew_in_pool(self, previous: &Standing, servers: Vec<SocketAddr>) -> Application {
+        let mut application = self.renew(previous, servers);
+        application.round_max = Some(POOL_ROUND_MAX);
+        application
     }
 
     /// Like [`renew`](Self::renew), before the agent starts. Once it gossips, its node stays alive, and its token
@@ -96,6 +105,11 @@ impl Applicant {
         (expires, now): (WallTime, WallTime),
     ) -> Application {
         Application { may_join: expires + GRACE <= now, ..self.renew(previous, servers) }
+    }
+
+    const fn apply(self, servers: Vec<SocketAddr>, round: Round) -> Application {
+        let (began, round_max) = (Instant::START, None);
+        Application { applicant: self, servers, asked: 0, round, may_join: false, began, round_max }
     }
 }
 
@@ -111,7 +125,7 @@ impl Standing {
 impl Application {
     /// Begins a round with the first server.
     pub fn begin(&mut self, now: Instant) -> ApplicationStep {
-        self.asked = 0;
+        (self.asked, self.began) = (0, now);
         self.ask_next(EnrollError::Unavailable("no address of a server is known".to_owned()), now)
     }
 
@@ -121,6 +135,7 @@ impl Application {
         answer: Result<Grant, EnrollError>,
         now: Instant,
     ) -> ApplicationStep {
+        let is_late = self.round_max.is_some_and(|it| self.began + it <= now);
         match answer {
             Ok(grant) => {
                 let confirmed =
@@ -130,6 +145,11 @@ impl Application {
                     Standing { version: grant.version, confirmed, servers },
                     grant,
                 )))
+            }
+            Err(error @ EnrollError::Unavailable(_))
+                if is_late && self.asked < self.servers.len() =>
+            {
+                ApplicationStep::Done(Err(error))
             }
             Err(error @ EnrollError::Unavailable(_)) => self.ask_next(error, now),
             Err(error @ EnrollError::Refused(_)) => self.end_round(error, now),
@@ -218,9 +238,10 @@ impl Renewal {
             return None;
         }
         // Any member can announce a version, so successful attempts become rarer too.
+        let turn = id.0.0.wrapping_add(if bug!(S10) { 0 } else { self.attempts.into() });
         self.attempts += 1;
         let mut servers: Vec<_> = servers.iter().map(|it| it.0).collect();
-        let Some(first) = id.0.0.checked_rem(servers.len() as u128) else {
+        let Some(first) = turn.checked_rem(servers.len() as u128) else {
             return Some(Due::Alone);
         };
         servers.rotate_left(first as usize);
@@ -252,6 +273,9 @@ pub fn gossip_changes(own: Vec<String>, granted: &[Secret]) -> Vec<KeyringOperat
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STORED_SERVERS_MAX: usize = 16;
+
+/// Less than the shell waits for a connection.
+const POOL_ROUND_MAX: Duration = Duration::from_secs(4);
 
 /// Gossip notices a stopped agent within this time, also in a large pool.
 const FAILURE_DETECTION_MAX: Duration = Duration::from_mins(3);

@@ -129,6 +129,39 @@ fn with_a_planted_bug_that_agent_keeps_the_old_gossip_key() {
     assert!((0..SEEDS).map(plan_with_two_missed_commands).any(breaks));
 }
 
+/// The moved servers know no client agent, so their key changes at once. To probe each of them would take an agent
+/// up to 45 seconds.
+#[test]
+fn a_client_agent_soon_asks_for_the_gossip_keys_if_the_servers_move_and_change_them() {
+    for_each_seed(SEEDS, |seed| {
+        let mut plan = Plan::calm_with(seed, 5, 2, SECONDS * 11);
+        (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
+        let moves = item(10_000, Fault::Move { down: Duration::from_millis(1) });
+        plan.items = vec![moves.clone(), item(10_500, Fault::Errand(Errand::ReplaceGossipKey))];
+        let lines = run(&plan).lines;
+        for agent in [5, 6].map(Place::Host) {
+            let mut answers = lines.iter().filter(|it| it.kind == "answer" && it.place == agent);
+            let granted = answers.find(|it| moves.at < it.at).expect("the agent gets the keys");
+            assert!(granted.at < moves.at + SECONDS * 30, "seed {seed}: {:?}", granted.at);
+        }
+    });
+}
+
+/// The agent begins to renew its certificate at the former addresses.
+#[test]
+fn a_renewal_does_not_wait_for_each_former_address_of_the_servers() {
+    for_each_seed(SEEDS, |seed| {
+        let mut plan = Plan::calm_with(seed, 5, 1, SECONDS * 40);
+        (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
+        let moves = Fault::Move { down: Duration::from_millis(1) };
+        plan.items = vec![item(10_000, moves), item(10_001, Fault::Errand(Errand::Age(40)))];
+        let lines = run(&plan).lines;
+        let in_vain = lines.iter().filter(|it| it.kind == "apply" && it.text.contains(" at None"));
+        let count = in_vain.count();
+        assert!((1..=3).contains(&count), "seed {seed}: {count} requests at former addresses");
+    });
+}
+
 /// Returns the one of three servers that is not healed at the end.
 fn last_server(seed: u64) -> usize {
     let mut servers = [0, 1, 2];

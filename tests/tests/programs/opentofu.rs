@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use serde_json::Value;
-
 use crate::sandbox;
 use crate::site::{installed, output};
 
@@ -24,9 +22,8 @@ fn a_state_of_8_mb_is_saved_and_read_back() {
         fs::remove_file(site.dir.join("large.txt")).unwrap();
         tofu("tofu init");
         assert!(tofu("tofu output -raw large") == text, "the state has changed");
-        let keys = site.read("/v1/kv/tofu/?keys");
-        let row = |key: &Value| site.read(&format!("/v1/kv/{}", key.as_str().unwrap()))[0].take();
-        let rows: Vec<_> = keys.as_array().unwrap().iter().map(row).collect();
+        let rows = site.read("/v1/kv/tofu/?recurse");
+        let rows = rows.as_array().unwrap();
         assert!(text.len() / (512 << 10) < rows.len(), "the state is not in the keys");
         assert!(rows.iter().all(|it| it["Session"].is_null()), "the state is still locked");
     });

@@ -136,13 +136,15 @@ impl Credentials {
         due: Due,
     ) -> Result<Identity, Failed> {
         let (is_alone, standing) = (due == Due::Alone, previous.standing());
-        let servers = match due {
-            Due::Pool(servers) => servers,
-            Due::Alone => standing.servers_after(Pool::all(&self.config)[0].addresses().await),
-        };
         let files = self.state().configured.rpc.1.clone();
         let courier = Courier::new(&self.config, self.node.clone(), files);
-        let application = courier.applicant.clone().renew(&standing, servers);
+        let application = match due {
+            Due::Pool(servers) => courier.applicant.clone().renew_in_pool(&standing, servers),
+            Due::Alone => {
+                let configured = Pool::all(&self.config)[0].addresses().await;
+                courier.applicant.clone().renew(&standing, standing.servers_after(configured))
+            }
+        };
         let (identity, grant) = courier.deliver(application, Some(previous)).await?;
         let issued = identity.material()?;
         block_in_place(|| self.store.write_identity(&identity))?;

@@ -130,11 +130,13 @@ impl World {
 
     fn renew(&mut self, n: usize, mut renewal: Renewal, due: Due) {
         let (is_alone, previous) = (due == Due::Alone, self.shells()[n].standing.clone());
-        let servers = match due {
-            Due::Pool(servers) => servers,
-            Due::Alone => previous.servers_after(self.configured_servers()),
+        let applicant = self.applicant(n);
+        let application = match due {
+            Due::Pool(servers) => applicant.renew_in_pool(&previous, servers),
+            Due::Alone => {
+                applicant.renew(&previous, previous.servers_after(self.configured_servers()))
+            }
         };
-        let application = self.applicant(n).renew(&previous, servers);
         self.apply(n, application, move |world, result| {
             let Ok((standing, grant)) = result else { return world.await_renewal(n, renewal) };
             world.store_identity(n, standing.clone(), &grant);

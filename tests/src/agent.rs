@@ -458,7 +458,11 @@ impl Caller {
         stream.write_all(&[head.as_bytes(), body].concat())?;
         let mut response = Vec::new();
         stream.read_to_end(&mut response)?;
-        parse(&response).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        let mut response = parse(&response).ok_or(io::ErrorKind::UnexpectedEof)?;
+        if method != "HEAD" && response.header("transfer-encoding") == Some("chunked") {
+            response.body = join_chunks(&response.body).ok_or(io::ErrorKind::UnexpectedEof)?;
+        }
+        Ok(response)
     }
 }
 
@@ -581,6 +585,20 @@ pub fn parse(response: &[u8]) -> Option<Response> {
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
     Some(Response { status, headers, body: response[end + 4..].to_vec() })
+}
+
+/// Decodes a body in which each chunk follows a line with its length. `None`: the last chunk is missing.
+fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let (line, after) = rest.split_at(rest.iter().position(|it| *it == b'\n')? + 1);
+        let len = usize::from_str_radix(str::from_utf8(line).ok()?.trim_end(), 16).ok()?;
+        if len == 0 {
+            return Some(body);
+        }
+        body.extend(after.get(..len)?);
+        rest = after.get(len + 2..)?;
+    }
 }
 
 /// The timeout for all operations. It is long, because test machines can be slow.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::ops::{Deref, DerefMut};
 
-use crate::agent::{Agent, Place, binary, eventually};
+use crate::agent::{Agent, Place, eventually};
 use crate::cluster::Cluster;
 use crate::secure::secret;
 
@@ -62,8 +62,8 @@ impl Datacenter {
         configure(&mut all.client);
         all.client.spawn();
         all.client.wait_until_ready();
-        // The server of a client agent is found by its views, which an earlier release may lack.
-        if all.client.binary == binary() {
+        // The server of a client agent is found by its views, which the oldest release lacks.
+        if all.servers[0].get("/v1/agent/metrics").text().contains("views.subscribers") {
             all.put_client_at_follower();
         }
         all

@@ -48,11 +48,7 @@ fn import(target: &Agent, flags: &str, code: i32) -> String {
 
 fn get(agent: &Agent, path: &str) -> Value {
     let separator = if path.contains('?') { '&' } else { '?' };
-    let response = agent.get(&format!("/v1/{path}{separator}token=root"));
-    // Consul sends long answers in chunks, each after a line with its length.
-    let chunks = response.text().split("\r\n");
-    let first = usize::from(response.header("transfer-encoding").is_some());
-    chunks.skip(first).step_by(2).collect::<String>().parse().unwrap()
+    agent.get(&format!("/v1/{path}{separator}token=root")).json()
 }
 
 fn value(agent: &Agent, key: &str) -> String {

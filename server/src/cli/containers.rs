@@ -90,7 +90,9 @@ impl Container {
         }
         let rows = self.services.iter().map(|Service { service, address, port, status }| {
             let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
-            row([service, &format!("{host}:{port}"), status])
+            // The status is that of the checks. The servers may have refused the service all the same.
+            let hint = if self.problems.is_empty() { "" } else { ", but see below" };
+            row([service, &format!("{host}:{port}"), &format!("{status}{hint}")])
         });
         rows.collect()
     }

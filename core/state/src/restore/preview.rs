@@ -49,7 +49,10 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
         new.acl_rows().filter(|it| !kept.contains(it)),
         |it| it.key(),
     );
-    add(&mut list, "acl", acl, |it| format!("{} {} {:?}", it.kind().name(), it.id, it.name));
+    add(&mut list, "acl", acl, |it| {
+        let label = if it.name.is_empty() { &it.description } else { &it.name };
+        format!("{} {} {label:?}", it.kind().name(), it.id)
+    });
     let evicted = supplement::evictions(current, backup, WallTime(0));
     let evicted = evicted.filter(|_| parts.contains(&Part::Acl)).map(|it| [None, Some(it)]);
     add(&mut list, "eviction", evicted, |it| it.name.clone());

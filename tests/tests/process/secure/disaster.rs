@@ -36,6 +36,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
         preview.contains("create eviction c2") && !preview.contains("delete acl token"),
         "{preview}"
     );
+    assert!(preview.contains(r#""Initial Management Token""#), "{preview}");
     let replaced = founder.new_token(r#"acl = "write""#);
     let restored = text(founder.server.cli(&["snapshot", "restore", "-token", &replaced, &backup]));
     assert!(

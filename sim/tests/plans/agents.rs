@@ -157,8 +157,10 @@ fn a_renewal_does_not_wait_for_each_former_address_of_the_servers() {
         plan.items = vec![item(10_000, moves), item(10_001, Fault::Errand(Errand::Age(40)))];
         let lines = run(&plan).lines;
         let in_vain = lines.iter().filter(|it| it.kind == "apply" && it.text.contains(" at None"));
-        let count = in_vain.count();
-        assert!((1..=3).contains(&count), "seed {seed}: {count} requests at former addresses");
+        let times: Vec<_> = in_vain.map(|it| it.at).collect();
+        // A connection fails after five seconds. The agent then looks at its pool again, a second later.
+        let has_paused = times.windows(2).all(|it| it[0] + SECONDS * 11 / 2 < it[1]);
+        assert!(!times.is_empty() && has_paused, "seed {seed}: {times:?}");
     });
 }
 

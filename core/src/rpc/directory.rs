@@ -293,7 +293,7 @@ impl ServerDirectory {
         if succeeded {
             self.servers.values_mut().for_each(|it| it.is_silent = false);
         } else {
-            self.is_shut_out = self.are_silent(is_suspect);
+            self.is_shut_out = self.are_silent(is_suspect) && !bug!(S13);
         }
     }
 

@@ -49,9 +49,10 @@ pub struct Application {
     round: Round,
     /// Whether [`Round::Patient`] follows after a failure.
     may_join: bool,
-    /// When this round began, and how long it may take until no further server is asked.
-    began: Instant,
-    round_max: Option<Duration>,
+    /// When the last request was sent.
+    asked_at: Instant,
+    /// The addresses that have kept a request waiting. They are not asked again.
+    silent: Vec<SocketAddr>,
 }
 
 #[derive(Debug)]
@@ -88,14 +89,6 @@ impl Applicant {
         self.apply(servers, Round::Certificate(previous.version))
     }
 
-    /// Like [`renew`](Self::renew), for [`Due::Pool`]. The application ends at a server that stays silent, because all
-    /// servers may have moved. The next one has their current addresses, and begins with another server.
-    pub const fn renew_in_pool(self, previous: &Standing, servers: Vec<SocketAddr>) -> Application {
-        let mut application = self.renew(previous, servers);
-        application.round_max = Some(POOL_ROUND_MAX);
-        application
-    }
-
     /// Like [`renew`](Self::renew), before the agent starts. Once it gossips, its node stays alive, and its token
     /// would not admit it. So it waits for its name now if its certificate `expires` too long ago.
     pub fn resume(
@@ -108,8 +101,9 @@ impl Applicant {
     }
 
     const fn apply(self, servers: Vec<SocketAddr>, round: Round) -> Application {
-        let (began, round_max) = (Instant::START, None);
-        Application { applicant: self, servers, asked: 0, round, may_join: false, began, round_max }
+        let asked_at = Instant::START;
+        let silent = Vec::new();
+        Application { applicant: self, servers, asked: 0, round, may_join: false, asked_at, silent }
     }
 }
 
@@ -125,8 +119,27 @@ impl Standing {
 impl Application {
     /// Begins a round with the first server.
     pub fn begin(&mut self, now: Instant) -> ApplicationStep {
-        (self.asked, self.began) = (0, now);
+        self.asked = 0;
         self.ask_next(EnrollError::Unavailable("no address of a server is known".to_owned()), now)
+    }
+
+    /// Whether the last request has waited in vain. All servers may have moved, so the shell then calls
+    /// [`start_over`](Self::start_over) before [`on_answer`](Self::on_answer).
+    pub fn has_met_silence(&self, answer: &Result<Grant, EnrollError>, now: Instant) -> bool {
+        matches!(answer, Err(EnrollError::Unavailable(_)))
+            && self.asked_at + SILENCE_MIN <= now
+            && self.silent.len() < STORED_SERVERS_MAX
+            && !bug!(S10)
+    }
+
+    /// Repeats the round without the silent server. `named` comes first: the current addresses of the names in the
+    /// configuration.
+    pub fn start_over(&mut self, mut named: Vec<SocketAddr>) {
+        self.silent.extend(self.servers[..self.asked].last());
+        self.servers.retain(|it| !named.contains(it));
+        named.append(&mut self.servers);
+        named.retain(|it| !self.silent.contains(it));
+        (self.servers, self.asked) = (named, 0);
     }
 
     /// The last request has ended.
@@ -135,7 +148,6 @@ impl Application {
         answer: Result<Grant, EnrollError>,
         now: Instant,
     ) -> ApplicationStep {
-        let is_late = self.round_max.is_some_and(|it| self.began + it <= now);
         match answer {
             Ok(grant) => {
                 let confirmed =
@@ -145,11 +157,6 @@ impl Application {
                     Standing { version: grant.version, confirmed, servers },
                     grant,
                 )))
-            }
-            Err(error @ EnrollError::Unavailable(_))
-                if is_late && self.asked < self.servers.len() =>
-            {
-                ApplicationStep::Done(Err(error))
             }
             Err(error @ EnrollError::Unavailable(_)) => self.ask_next(error, now),
             Err(error @ EnrollError::Refused(_)) => self.end_round(error, now),
@@ -170,7 +177,7 @@ impl Application {
         let Some(&server) = self.servers.get(self.asked).filter(|_| !gives_up) else {
             return self.end_round(error, now);
         };
-        self.asked += 1;
+        (self.asked, self.asked_at) = (self.asked + 1, now);
         let Applicant { node, public_key, attempt, names, .. } = self.applicant.clone();
         ApplicationStep::Ask(server, Request { node, proof, public_key, version, attempt, names })
     }
@@ -238,10 +245,9 @@ impl Renewal {
             return None;
         }
         // Any member can announce a version, so successful attempts become rarer too.
-        let turn = id.0.0.wrapping_add(if bug!(S10) { 0 } else { self.attempts.into() });
         self.attempts += 1;
         let mut servers: Vec<_> = servers.iter().map(|it| it.0).collect();
-        let Some(first) = turn.checked_rem(servers.len() as u128) else {
+        let Some(first) = id.0.0.checked_rem(servers.len() as u128) else {
             return Some(Due::Alone);
         };
         servers.rotate_left(first as usize);
@@ -275,7 +281,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STORED_SERVERS_MAX: usize = 16;
 
 /// Less than the shell waits for a connection.
-const POOL_ROUND_MAX: Duration = Duration::from_secs(4);
+const SILENCE_MIN: Duration = Duration::from_secs(4);
 
 /// Gossip notices a stopped agent within this time, also in a large pool.
 const FAILURE_DETECTION_MAX: Duration = Duration::from_mins(3);

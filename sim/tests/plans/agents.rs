@@ -157,11 +157,31 @@ fn a_renewal_does_not_wait_for_each_former_address_of_the_servers() {
         plan.items = vec![item(10_000, moves), item(10_001, Fault::Errand(Errand::Age(40)))];
         let lines = run(&plan).lines;
         let in_vain = lines.iter().filter(|it| it.kind == "apply" && it.text.contains(" at None"));
-        let times: Vec<_> = in_vain.map(|it| it.at).collect();
-        // A connection fails after five seconds. The agent then looks at its pool again, a second later.
-        let has_paused = times.windows(2).all(|it| it[0] + SECONDS * 11 / 2 < it[1]);
-        assert!(!times.is_empty() && has_paused, "seed {seed}: {times:?}");
+        assert_eq!(in_vain.count(), 1, "seed {seed}");
     });
+}
+
+/// The agent starts with an expired certificate, and with two former addresses of each server.
+#[test]
+fn a_client_agent_looks_the_servers_up_again_if_they_move_while_it_applies_for_a_certificate() {
+    let mut plan = Plan::calm_with(0, 5, 1, SECONDS * 12);
+    (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
+    let (target, length) = (Target::Host(5), SECONDS * 3);
+    let moves = Fault::Move { down: Duration::from_millis(1) };
+    plan.items = vec![
+        item(6_000, Fault::Crash { target, down: length }),
+        item(6_500, Fault::Errand(Errand::Age(100))),
+        item(7_000, moves),
+        item(8_500, Fault::Isolate { target, direction: Direction::Both, length }),
+        item(9_500, moves),
+    ];
+    let lines = run(&plan).lines;
+    let in_vain = lines.iter().filter(|it| it.kind == "apply" && it.text.contains(" at None"));
+    assert_eq!(
+        in_vain.count(),
+        0,
+        "the first request is lost, and the second has a current address"
+    );
 }
 
 /// Returns the one of three servers that is not healed at the end.

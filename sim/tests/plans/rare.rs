@@ -2,7 +2,7 @@
 
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome::Done;
-use tribune_sim::plan::{Direction, Errand, Fault, Item, Mode, Plan, Target};
+use tribune_sim::plan::{Fault, Item, Plan};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_state::kv_history::Rule;
 
@@ -32,26 +32,6 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
     plan.knobs.quantum = Duration::from_millis(10);
     plan.items = vec![restore(3_990); 200];
     run(&plan);
-}
-
-/// The agent starts with an expired certificate, and with two former addresses of each server.
-#[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
-fn a_client_agent_joins_late_if_all_servers_move_while_it_applies_for_a_certificate() {
-    let mut plan = Plan::calm_with(0, 5, 1, Duration::from_secs(12));
-    (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
-    let (target, length) = (Target::Host(5), Duration::from_secs(3));
-    let moves = Fault::Move { down: Duration::from_millis(1) };
-    plan.items = vec![
-        item(6_000, Fault::Crash { target, down: length }),
-        item(6_500, Fault::Errand(Errand::Age(100))),
-        item(7_000, moves),
-        item(8_500, Fault::Isolate { target, direction: Direction::Both, length }),
-        item(9_500, moves),
-    ];
-    let lines = run(&plan).lines;
-    let in_vain = lines.iter().filter(|it| it.kind == "apply" && it.text.contains(" at None"));
-    assert_eq!(in_vain.count(), 19, "each address is asked twice, and only the first still exists");
 }
 
 fn restore(millis: u64) -> Item {

@@ -76,6 +76,14 @@ impl Pool {
         all
     }
 
+    /// The same without commands and providers, which may be expensive.
+    pub(super) async fn named_addresses(&self) -> Vec<SocketAddr> {
+        let sources = self.start.iter().chain(&self.retry);
+        let names: Vec<_> =
+            sources.filter(|it| matches!(it, JoinSource::Address(_))).cloned().collect();
+        all_addresses(&names, self.port).await.unwrap_or_default()
+    }
+
     /// Returns the pause after failure number `tries` of `retry_join`. `None` means to give up.
     pub(super) fn pause(&self, tries: u32, elapsed: Duration) -> Option<Duration> {
         self.retry_policy.pause(tries, elapsed).filter(|_| !self.retry.is_empty())

@@ -77,6 +77,9 @@ impl<'a> Courier<'a> {
                     let trust = if is_renewal { (&certified, None) } else { (&self.files, pinned) };
                     let answer =
                         Request::from(request).send(server, trust, &self.config.dns.domain).await;
+                    if application.has_met_silence(&answer, self.now()) {
+                        application.start_over(Pool::all(self.config)[0].named_addresses().await);
+                    }
                     application.on_answer(answer, self.now())
                 }
                 ApplicationStep::Pause(pause, reason) => {
@@ -136,15 +139,13 @@ impl Credentials {
         due: Due,
     ) -> Result<Identity, Failed> {
         let (is_alone, standing) = (due == Due::Alone, previous.standing());
+        let servers = match due {
+            Due::Pool(servers) => servers,
+            Due::Alone => standing.servers_after(Pool::all(&self.config)[0].addresses().await),
+        };
         let files = self.state().configured.rpc.1.clone();
         let courier = Courier::new(&self.config, self.node.clone(), files);
-        let application = match due {
-            Due::Pool(servers) => courier.applicant.clone().renew_in_pool(&standing, servers),
-            Due::Alone => {
-                let configured = Pool::all(&self.config)[0].addresses().await;
-                courier.applicant.clone().renew(&standing, standing.servers_after(configured))
-            }
-        };
+        let application = courier.applicant.clone().renew(&standing, servers);
         let (identity, grant) = courier.deliver(application, Some(previous)).await?;
         let issued = identity.material()?;
         block_in_place(|| self.store.write_identity(&identity))?;

@@ -130,13 +130,11 @@ impl World {
 
     fn renew(&mut self, n: usize, mut renewal: Renewal, due: Due) {
         let (is_alone, previous) = (due == Due::Alone, self.shells()[n].standing.clone());
-        let applicant = self.applicant(n);
-        let application = match due {
-            Due::Pool(servers) => applicant.renew_in_pool(&previous, servers),
-            Due::Alone => {
-                applicant.renew(&previous, previous.servers_after(self.configured_servers()))
-            }
+        let servers = match due {
+            Due::Pool(servers) => servers,
+            Due::Alone => previous.servers_after(self.configured_servers()),
         };
+        let application = self.applicant(n).renew(&previous, servers);
         self.apply(n, application, move |world, result| {
             let Ok((standing, grant)) = result else { return world.await_renewal(n, renewal) };
             world.store_identity(n, standing.clone(), &grant);
@@ -188,11 +186,12 @@ impl World {
                     (None, self.secure().operator.token_of(n).iter().map(|it| it.1).collect())
                 };
                 let server = self.resolve(&server.to_string());
-                let is_in_vain = server.is_none() && self.is_healed();
-                self.secure().operator.has_asked_in_vain |= is_in_vain;
                 let owner = Some(self.process(n));
                 self.request_certificate((n, server), request, handshake, move |world, answer| {
                     let next = move |world: &mut Self| {
+                        if application.has_met_silence(&answer, world.instant(n)) {
+                            application.start_over(world.configured_servers());
+                        }
                         let step = application.on_answer(answer, world.instant(n));
                         world.take_step(n, application, step, then);
                     };

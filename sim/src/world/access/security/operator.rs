@@ -36,8 +36,6 @@ pub(super) struct Operator {
     commanded: Option<Process>,
     /// The hosts that a command for the gossip key has not waited for.
     pub(super) missed: BTreeSet<usize>,
-    /// Whether a client agent has asked for a certificate at a former address of a server, after the faults.
-    pub(super) has_asked_in_vain: bool,
     /// The server that the last client agent never reaches again.
     unreachable: Option<usize>,
     /// How many days have passed after the faults, and when the last one began.

@@ -129,11 +129,10 @@ impl World {
     }
 
     /// How much later than otherwise client agents may find the servers. One that has missed the new gossip key first
-    /// has to notice that no server answers it. One that applies for a certificate while the servers move first waits
-    /// for each former address.
+    /// has to notice that no server answers it.
     pub(in crate::world) fn discovery_delay(&self) -> Duration {
         let operator = self.secure.as_ref().map(|it| &it.operator);
-        let is_delayed = operator.is_some_and(|it| !it.missed.is_empty() || it.has_asked_in_vain);
+        let is_delayed = operator.is_some_and(|it| !it.missed.is_empty());
         RECOVERY_MAX * u32::from(is_delayed)
     }
 

@@ -26,8 +26,17 @@ pub struct Keeper {
     /// The number of consecutive steps that have failed.
     failures: u32,
     confirmed_at: Option<WallTime>,
-    /// The keys that a new server had before it got those of the cluster, and when to replace their secrets.
-    former: Option<(Instant, ClusterKeys)>,
+    former: Option<Former>,
+}
+
+/// Keys that a server no longer stores: after a rotation, or its own from before it got those of the cluster. A write
+/// with a secret that they have encrypted may still be on its way to the log, so they stay in memory for a while.
+#[derive(Debug)]
+struct Former {
+    keys: ClusterKeys,
+    since: Instant,
+    /// When the server next looks for such secrets. The pauses double.
+    due: Instant,
 }
 
 /// The keys on the disk of a server.
@@ -68,14 +77,14 @@ enum Work {
         known: Vec<ClusterKey>,
         servers: VecDeque<SocketAddr>,
     },
-    /// Encrypt all secrets with the first of these keys.
+    /// Encrypt the secrets that these keys open with the first stored key.
     Reseal(ClusterKeys),
     /// The server has committed its confirmation.
     Confirmed(WallTime),
     /// The end of a step.
     Succeeded,
-    /// The end of the replacement of the secrets of [`Keeper::former`].
-    Replaced,
+    /// The [`Former`] keys are no longer needed.
+    Forget,
 }
 
 impl Keeper {
@@ -110,11 +119,9 @@ impl Keeper {
                     let find =
                         |id: &KeyId| known.iter().find(|it| (self.id_of)(it) == *id).cloned();
                     if let Some(keys) = ids.iter().map(find).collect() {
-                        // A new server encrypts secrets with a key of its own until it has the cluster's.
-                        if !stored.ids.is_empty() && !stored.ids.iter().any(|it| ids.contains(it)) {
-                            self.former = Some((now + SETTLE, stored.keys.clone()));
-                        }
-                        return KeyTask::Store(ClusterKeys(keys));
+                        let keys = ClusterKeys(keys);
+                        self.remember(stored.keys, &keys, now);
+                        return KeyTask::Store(keys);
                     }
                     let server = servers.pop_front();
                     self.work.push_front(Work::Adopt { ids, known, servers });
@@ -124,13 +131,13 @@ impl Keeper {
                     }
                 }
                 Some(Work::Reseal(keys)) => {
-                    for entry in resealed(&view.snapshot, &keys).into_iter().rev() {
+                    for entry in resealed(&view.snapshot, &keys, stored.keys).into_iter().rev() {
                         self.work.push_front(Work::commit(entry));
                     }
                 }
                 Some(Work::Confirmed(at)) => self.confirmed_at = Some(at),
                 Some(Work::Succeeded) => self.failures = 0,
-                Some(Work::Replaced) => {}
+                Some(Work::Forget) => self.former = None,
             }
         }
     }
@@ -148,18 +155,23 @@ impl Keeper {
 
     /// The last task has failed.
     pub fn on_failure(&mut self, reason: &str) {
-        let is_replacing = matches!(self.work.back(), Some(Work::Replaced));
         self.work.clear();
-        if is_replacing {
-            let text = format!("the secrets of the newest tokens may be shown as hidden: {reason}");
-            return self.work.push_back(KeyTask::Warn(text).into());
-        }
         // A change of the leader or of a holder causes single failures.
         if 3 <= self.failures {
             self.work.push_back(KeyTask::Warn(reason.to_owned()).into());
         }
         self.work.push_back(KeyTask::Idle(retry_pause(self.failures)).into());
         self.failures += 1;
+    }
+
+    /// Adds the keys that only `old` has to the [`Former`] ones.
+    fn remember(&mut self, old: &ClusterKeys, new: &ClusterKeys, now: Instant) {
+        let mut keys: Vec<_> = old.0.iter().filter(|it| !new.0.contains(it)).cloned().collect();
+        if !keys.is_empty() {
+            keys.extend(self.former.iter().flat_map(|it| it.keys.0.iter().cloned()));
+            let keys = ClusterKeys(keys.into());
+            self.former = Some(Former { keys, since: now, due: now + SETTLE });
+        }
     }
 
     /// Begins the step that is due. Returns a task that comes before its work, or instead of it.
@@ -170,12 +182,15 @@ impl Keeper {
         now: Instant,
         draw: &mut dyn FnMut() -> ClusterKey,
     ) -> Option<KeyTask> {
-        if let Some((_, former)) = self.former.take_if(|it| it.0 <= now) {
-            let all = ClusterKeys([&*stored.keys.0, &former.0].concat().into());
-            self.work.extend([Work::Reseal(all), Work::Replaced]);
+        if let Some(former) = self.former.as_mut().filter(|it| it.due <= now) {
+            let age = now.since(former.since);
+            former.due = now + age.min(FORMER_MIN);
+            self.work.push_back(Work::Reseal(former.keys.clone()));
+            self.work.extend((FORMER_MIN <= age).then_some(Work::Forget));
             return Some(KeyTask::Sleep(Duration::ZERO));
         }
-        let idle = KeyTask::Idle(self.former.as_ref().map_or(CHECK_INTERVAL, |it| it.0.since(now)));
+        let idle =
+            KeyTask::Idle(self.former.as_ref().map_or(CHECK_INTERVAL, |it| it.due.since(now)));
         let leads = view.freshness.leads;
         let is_current = leads || view.freshness.current_as_of.is_some();
         let Some(keys) = view.snapshot.all().cluster_keys().filter(|_| is_current) else {
@@ -231,10 +246,10 @@ impl From<KeyTask> for Work {
     }
 }
 
-/// The entries that encrypt all secrets in the state with the first key.
-fn resealed(state: &Snapshot, keys: &ClusterKeys) -> Vec<Entry> {
+/// The entries that encrypt the secrets which the keys `from` open with the first of the keys `to`.
+fn resealed(state: &Snapshot, from: &ClusterKeys, to: &ClusterKeys) -> Vec<Entry> {
     let changes = state.sealed_secrets().filter_map(|(row, owner, old)| {
-        let new = keys.seal(&owner, keys.open(&owner, old)?.borrowed())?;
+        let new = to.seal(&owner, from.open(&owner, old)?.borrowed())?;
         (new != *old).then(|| (row, old.clone(), new))
     });
     let changes: Vec<_> = changes.collect();
@@ -255,6 +270,9 @@ pub const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The time for requests that still use the old key or a certificate of it, before that key is dropped.
 const SETTLE: Duration = Duration::from_secs(1);
+
+/// How long a server remembers a former key. A write waits for at most half of this time.
+const FORMER_MIN: Duration = Duration::from_mins(1);
 
 /// The number of secrets in one log entry.
 const RESEALED_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome::{Done, Refused};
-use tribune_sim::plan::{Direction, Fault, Plan, Target};
+use tribune_sim::plan::{Direction, Fault, Mode, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::trace::{Line, Place};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
@@ -233,6 +233,16 @@ fn elections(outcome: &Outcome) -> Vec<&Line> {
 /// Whether the client may disconnect before it gets a response.
 fn may_disconnect(action: Action) -> bool {
     action.wait_time().is_some_and(|it| it.disconnects.is_some())
+}
+
+/// In the first seed, a request of a crashed agent confirms an older key. In the second, a token with a secret for the
+/// old key is committed after the rotation.
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
+    for seed in [4_591, 4_937] {
+        run(&Plan::in_mode(Mode::Secure, seed, None, None));
+    }
 }
 
 const SEEDS: u64 = 10;

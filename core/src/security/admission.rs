@@ -137,15 +137,9 @@ impl Issuer<'_> {
         }
     }
 
-    /// Records the keys that the agent has stored. The response with newer ones may be lost. A request that has waited
-    /// here does not undo a later one, because the agent would not confirm these keys again.
+    /// Records the keys that the agent has stored. The response with newer ones may be lost.
     fn confirmation(&self, request: &Request) -> Command {
-        let recorded = self.view.snapshot.all().holder(request.node.id).map(|it| it.holder.version);
-        let version = if recorded == Some(self.version) || bug!(S11) {
-            self.version
-        } else {
-            request.version
-        };
+        let version = if bug!(S11) { self.version } else { request.version };
         Command::Confirm(request.node.holder(version))
     }
 

@@ -218,7 +218,7 @@ impl table::Table for Table {
             Command::Invite(invitation, ttl) => tx.state.trust.invite(invitation, *ttl, now),
             Command::Revoke(digest) => tx.state.trust.revoke(digest),
             Command::Join(join) => apply::join(tx.state, join, now),
-            Command::Confirm(holder) => tx.state.trust.confirm(holder, now),
+            Command::Confirm(holder) => apply::confirm(tx.state, holder, now),
             Command::Evict(name) => apply::evict(tx, name),
             Command::Rotate => tx.state.trust.rotate(),
             Command::SetKeys(keys) => tx.state.trust.set_keys(keys, now),

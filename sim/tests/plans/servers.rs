@@ -235,12 +235,12 @@ fn may_disconnect(action: Action) -> bool {
     action.wait_time().is_some_and(|it| it.disconnects.is_some())
 }
 
-/// In the first seed, a request of a crashed agent confirms an older key. In the second, a token with a secret for the
+/// In two seeds, a late request of a crashed agent confirms an older key. In the last, a token with a secret for the
 /// old key is committed after the rotation.
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
-    for seed in [4_591, 4_937] {
+    for seed in [4_591, 12_368, 4_937] {
         run(&Plan::in_mode(Mode::Secure, seed, None, None));
     }
 }

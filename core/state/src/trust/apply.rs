@@ -10,6 +10,7 @@ use super::{
     NAME_TAKEN, Row, Stage, Table,
 };
 use crate::catalog::{self, Deregistration, SERF_HEALTH, Status};
+use crate::format::Format;
 use crate::outcome::{Reason, Refusal};
 use crate::table::{Snapshot, Table as _, Tx};
 
@@ -50,6 +51,21 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
     table.evict(&holder.name);
     table.remove_holders(|it| it.expires + GRACE + CLOCK_DIFFERENCE_MAX < now);
     table.insert(holder, Some(*attempt), now);
+    Ok(())
+}
+
+/// A holder without a row is accepted: its certificate may be from before the loss of all servers.
+pub(super) fn confirm(state: &mut Snapshot, holder: &Holder, now: WallTime) -> Result<(), Refusal> {
+    let table = &mut state.trust;
+    table.check_holder(holder)?;
+    // A late request must not undo a newer one, which its agent would not repeat. Servers of format 1 let it.
+    let recorded = table.holders.get(&holder.id).map(|it| it.holder.version);
+    let kept = recorded.filter(|it| *it == table.keys.version && Format::SECOND <= state.format);
+    if holder.is_server {
+        // A server that has lost its data directory has another id now.
+        table.remove_holders(|it| it.holder.is_server && it.has_name(&holder.name));
+    }
+    table.insert(&Holder { version: kept.unwrap_or(holder.version), ..holder.clone() }, None, now);
     Ok(())
 }
 
@@ -94,17 +110,6 @@ impl Table {
 
     pub(super) fn revoke(&mut self, digest: &Digest) -> Result<(), Refusal> {
         self.invitations.remove(digest).map_or_else(|| refuse("No such join token"), |_| Ok(()))
-    }
-
-    /// A holder without a row is accepted: its certificate may be from before the loss of all servers.
-    pub(super) fn confirm(&mut self, holder: &Holder, now: WallTime) -> Result<(), Refusal> {
-        self.check_holder(holder)?;
-        if holder.is_server {
-            // A server that has lost its data directory has another id now.
-            self.remove_holders(|it| it.holder.is_server && it.has_name(&holder.name));
-        }
-        self.insert(holder, None, now);
-        Ok(())
     }
 
     pub(super) fn rotate(&mut self) -> Result<(), Refusal> {

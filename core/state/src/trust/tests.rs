@@ -2,7 +2,8 @@ use tribune_base::id::{Index, Uuid};
 
 use super::*;
 use crate::catalog::SERF_HEALTH;
-use crate::{Check, Entry, Registration, Status, Store};
+use crate::entry::Envelope;
+use crate::{Check, Entry, Format, Registration, Status, Store};
 
 const TOKEN: Digest = Digest([1; 32]);
 
@@ -120,4 +121,20 @@ fn a_rotation_waits_for_a_node_until_its_certificate_expires() {
     assert_eq!(store.view().all().invitations().count(), 0);
     assert_ne!(refusal(&mut store, 71, set(3, Stage::Switching)), "");
     assert_eq!(refusal(&mut store, 72, set(3, Stage::Switching)), "");
+}
+
+#[test]
+fn only_in_format_1_does_a_late_confirmation_undo_that_of_the_current_keys() {
+    for (format, want) in [(Format::FIRST, 0), (Format::SECOND, 1)] {
+        let mut store = cluster("*", None);
+        for version in [1, 0] {
+            let entry = Command::Confirm(Holder { version, ..holder(1, "c1") }).into();
+            store.apply_logged(
+                store.index().next(),
+                (Envelope { format, mark: None }, &entry),
+                None,
+            );
+        }
+        assert_eq!(store.view().all().holder(NodeId(Uuid(1))).unwrap().holder.version, want);
+    }
 }

@@ -97,3 +97,15 @@ impl Container {
         rows.collect()
     }
 }
+
+#[test]
+fn the_status_of_a_service_points_to_the_problems_of_its_container() {
+    let status = |problems: &str| {
+        let service = r#"{"Service":"web","Address":"::1","Port":80,"Status":"passing"}"#;
+        let container = format!(
+            r#"{{"ID":"1","Name":"a","State":"running","Services":[{service}],"Problems":[{problems}]}}"#
+        );
+        serde_json::from_str::<Container>(&container).unwrap().rows().remove(0).remove(4)
+    };
+    assert_eq!(["", r#""refused""#].map(status), ["passing", "passing, but see below"]);
+}

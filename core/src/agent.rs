@@ -391,8 +391,7 @@ impl Agent {
                 let misses_servers = match server {
                     Some(server) => server.misses_servers(cx),
                     None => cx.directory.are_silent(|name| membership.lan().is_suspect(name)),
-                };
-                let misses_servers = misses_servers && pool == PoolKind::Lan;
+                } && pool == PoolKind::Lan;
                 membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
             }
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),

@@ -245,4 +245,11 @@ fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
     }
 }
 
+/// A restarted server applies a change of a policy together with a restore that undoes it.
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn a_reader_may_keep_waiting_if_a_restore_brings_its_permissions_back() {
+    run(&Plan::in_mode(Mode::Secure, 760_700_195_531, None, None));
+}
+
 const SEEDS: u64 = 10;

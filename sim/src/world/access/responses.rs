@@ -275,7 +275,7 @@ impl Access {
     pub(super) fn check_parked(&mut self, n: usize, host: &Host) {
         let Some(agent) = host.agent() else { return };
         let (index, is_permissive) =
-            (agent.store().index(), self.agents[n].mode == Mode::Permissive);
+            (agent.store().view().index(), self.agents[n].mode == Mode::Permissive);
         for (client, rules_at) in host.parked().filter(|it| it.1 < index) {
             let Some(request) = user_at(Some(client)).map(|it| &self.requests[it]) else {
                 continue;

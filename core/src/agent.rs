@@ -387,13 +387,7 @@ impl Agent {
                 return membership.query_keyring(cx, server.store().view(), id, call);
             }
             Call::Keyring(_) => Err(Error::ServersOnly),
-            Call::NeedsRejoin { pool } => {
-                let misses_servers = match server {
-                    Some(server) => server.misses_servers(cx),
-                    None => cx.directory.are_silent(|name| membership.lan().is_suspect(name)),
-                } && pool == PoolKind::Lan;
-                membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
-            }
+            Call::NeedsRejoin { pool } => self.needs_rejoin(pool).map(Reply::NeedsRejoin),
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
             Call::Servers if cx.directory.take_shut_out() => Ok(Reply::Servers(Vec::new())),
             Call::Servers => Ok(Reply::Servers(membership.lan().answering_servers())),
@@ -414,7 +408,15 @@ impl Agent {
             }
             Call::FireEvent(fire) => membership.fire(cx.now(), fire),
         };
-        cx.finish(id, result);
+        self.cx.finish(id, result);
+    }
+
+    fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
+        let misses_servers = || match &self.server {
+            Some(server) => server.misses_servers(&self.cx),
+            None => self.cx.directory.are_silent(|name| self.membership.lan().is_suspect(name)),
+        };
+        Ok(self.membership.is_alone(pool)? || pool == PoolKind::Lan && misses_servers())
     }
 
     fn write(

@@ -128,7 +128,7 @@ impl Application {
     pub fn has_met_silence(&self, answer: &Result<Grant, EnrollError>, now: Instant) -> bool {
         matches!(answer, Err(EnrollError::Unavailable(_)))
             && self.asked_at + SILENCE_MIN <= now
-            && self.silent.len() < STORED_SERVERS_MAX
+            && self.silent.len() < SILENT_SERVERS_MAX
             && !bug!(S10)
     }
 
@@ -279,6 +279,9 @@ pub fn gossip_changes(own: Vec<String>, granted: &[Secret]) -> Vec<KeyringOperat
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STORED_SERVERS_MAX: usize = 16;
+
+/// How often an application starts over. Names that keep changing their addresses must not keep it from ending.
+const SILENT_SERVERS_MAX: usize = 16;
 
 /// Less than the shell waits for a connection.
 const SILENCE_MIN: Duration = Duration::from_secs(4);

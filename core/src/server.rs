@@ -426,6 +426,7 @@ impl Server {
         event: &MemberEvent,
     ) {
         let id = ServerId::from(event.member.id);
+        self.discovery.check_move(cx, &event.member);
         match event.change {
             // A server has to confirm the claim first.
             Change::Join | Change::Update if cx.security().proves_roles() => {}

@@ -26,6 +26,8 @@ pub(super) struct Discovery {
     next: Instant,
     /// When this server last tried to join the members of the Raft configuration that are missing or silent.
     joined_at: Option<Instant>,
+    /// The addresses that servers have just left according to gossip, and until when this server joins them.
+    former: BTreeMap<SocketAddr, Instant>,
     announced: Announced,
     /// The members that claim the id or the address of a server that still answers.
     disputed: BTreeMap<Arc<str>, Member>,
@@ -48,6 +50,7 @@ impl Discovery {
         Self {
             next: now,
             joined_at: None,
+            former: BTreeMap::new(),
             announced: Announced::default(),
             disputed: BTreeMap::new(),
             reported: None,
@@ -88,6 +91,8 @@ impl Discovery {
         if self.joined_at.is_none_or(|it| it + JOIN_INTERVAL <= now) && !is_leaving {
             let mut addrs = addresses_to_join(cx, consensus);
             addrs.extend(addresses_to_remind(cx, consensus));
+            self.former.retain(|_, until| now < *until);
+            addrs.extend(self.former.keys());
             addrs.sort_unstable();
             addrs.dedup();
             self.joined_at = (!addrs.is_empty()).then_some(now);
@@ -162,6 +167,20 @@ impl Discovery {
         let datacenter = cx.config().datacenter.clone();
         cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
         true
+    }
+
+    /// Joins a live server at its known address, if gossip reports another one.
+    ///
+    /// Incarnations begin anew at each start, so the address from before a restart can replace the current one. The
+    /// server refutes that, but its refutation gets lost if it has an outdated address of this server too.
+    pub(super) fn check_move(&mut self, cx: &Cx, member: &Member) {
+        if let Some(known) = cx.directory.own_server(member.id.into()).filter(|it| it.is_alive())
+            && let Ok(addr) = known.address().parse::<SocketAddr>()
+            && ServerTags::of(member).is_some_and(|it| *it.address != **known.address())
+            && self.former.insert(addr, cx.now() + FORMER_ADDRESS_HOLD).is_none()
+        {
+            (self.next, self.joined_at) = (cx.now(), None);
+        }
     }
 }
 
@@ -249,6 +268,9 @@ const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
 
 /// The interval between attempts to join the servers that are missing in the pool, or silent.
 const JOIN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the former address of a server is joined. It may soon belong to an agent of another cluster.
+const FORMER_ADDRESS_HOLD: Duration = Duration::from_secs(10);
 
 /// How long the same conflict is not reported again.
 const CONFLICT_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,10 +1,12 @@
 //! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
 
 use tribune_api::plan::Consistency;
+use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::security::TlsStatus;
-use tribune_core::{Agent, ServerMessage};
+use tribune_core::{Agent, PoolKind, ServerMessage};
+use tribune_gossip::message::{Alive, Message as GossipMessage};
 use tribune_raft::{Change, Entry, Message, Payload};
 
 use crate::world::{Sent, World, kv_set, secs};
@@ -166,6 +168,35 @@ fn a_server_catches_up_soon_after_the_others_have_exchanged_their_addresses_with
             assert!(has_key(world.agent(&old), "x"), "after a partition of {cut} s");
         });
     }
+}
+
+/// An agent that has missed the move of all servers spreads their former addresses, with greater incarnations.
+#[test]
+fn servers_stay_together_although_each_hears_of_the_former_addresses_of_the_others() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        world.end_retry_joins();
+        let [leader, follower, _] = roles(&world);
+        let addresses = |world: &World, at: &str| -> Vec<_> {
+            world.agent(at).members().map(|it| (it.addr, it.status)).collect()
+        };
+        let before = addresses(&world, &leader);
+        let members: Vec<_> = world.agent(&leader).members().cloned().collect();
+        world.losses.packets = true;
+        for (host, it) in (70..).zip(members) {
+            let (addr, tags) = (([10, 0, 0, host], 8_301).into(), cbor::encode(&it.tags));
+            let alive = Alive { incarnation: 100, name: (*it.name).into(), id: it.id, addr, tags };
+            world.forge(PoolKind::Lan, &GossipMessage::Alive(alive));
+        }
+        world.losses.packets = false;
+        for pause in [3, 60] {
+            world.run(secs(pause));
+            let case = format!("after {pause} s with {:?}", world.tls);
+            assert_eq!(world.leader().as_ref(), Some(&leader), "{case}");
+            assert_eq!(addresses(&world, &follower), before, "{case}");
+            assert_eq!(world.put(&follower, "/v1/kv/x", "1").0, 200, "{case}");
+        }
+    });
 }
 
 #[test]

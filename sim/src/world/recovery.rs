@@ -1,5 +1,6 @@
 //! The end of a plan: all remaining faults are healed, and the cluster must recover in time.
 
+use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_raft as raft;
 
@@ -107,12 +108,20 @@ impl World {
     }
 
     /// How long the leader may take for its uncommitted entries and for the steps of unfinished restores. Some plans
-    /// allow only one entry in each round trip.
+    /// allow only one message or a kilobyte in each round trip.
     fn backlog(&self) -> Duration {
+        let raft::Config { window_messages_max, window_bytes_max, .. } = self.plan.knobs.raft;
         let leader = self.leader().and_then(|it| self.hosts[it].agent()).map(|it| it.raft());
-        let uncommitted = leader.map_or(0, |it| it.last().index.0 - it.commit().0);
+        let uncommitted = leader.into_iter().flat_map(|raft| {
+            (raft.commit().0..raft.last().index.0).filter_map(|it| raft.entry(Index(it).next()))
+        });
         let steps = self.hosts.iter().map(Host::upload_steps).sum::<usize>();
-        let round_trips = (uncommitted as usize + steps) / self.plan.knobs.raft.window_messages_max;
+        let messages = uncommitted.clone().count() + steps;
+        let chunks = self.hosts.iter().flat_map(Host::unread_chunks);
+        let lens = uncommitted.map(raft::Entry::cost).chain(chunks);
+        // An entry that is longer than the window fills it only once.
+        let bytes: usize = lens.map(|it| it.min(window_bytes_max)).sum();
+        let round_trips = (messages / window_messages_max).max(bytes / window_bytes_max);
         Duration::from_millis(40) * round_trips as u32
     }
 

@@ -27,11 +27,14 @@ fn the_history_of_a_key_begins_with_a_ttl_that_restores_have_renewed() {
 
 #[test]
 fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_trip() {
-    let mut plan = Plan::calm(0, 3, Duration::from_secs(4));
-    (plan.knobs.raft.window_messages_max, plan.knobs.raft.append_entries_max) = (1, 1);
-    plan.knobs.quantum = Duration::from_millis(10);
-    plan.items = vec![restore(3_990); 200];
-    run(&plan);
+    for window in [(1, 8 << 20), (64, 1)] {
+        let mut plan = Plan::calm(0, 3, Duration::from_secs(4));
+        (plan.knobs.raft.window_messages_max, plan.knobs.raft.window_bytes_max) = window;
+        plan.knobs.raft.append_entries_max = 1;
+        plan.knobs.quantum = Duration::from_millis(10);
+        plan.items = vec![restore(3_990); 200];
+        run(&plan);
+    }
 }
 
 fn restore(millis: u64) -> Item {

@@ -29,6 +29,11 @@ impl Host {
     pub(in crate::world) fn upload_steps(&self) -> usize {
         self.shell.uploads.len() * 4
     }
+
+    /// The lengths of the chunks that its restores have not read yet.
+    pub(in crate::world) fn unread_chunks(&self) -> impl Iterator<Item = usize> {
+        self.shell.uploads.values().flat_map(|it| it.chunks.iter().map(Bytes::len))
+    }
 }
 
 impl World {

@@ -1,12 +1,12 @@
 //! Rare cases that an oracle has to accept, as written plans.
 
 use tribune_base::time::Duration;
-use tribune_sim::oracle::Outcome::Done;
-use tribune_sim::plan::{Fault, Item, Plan};
+use tribune_sim::oracle::Outcome::{Done, Unknown};
+use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_state::kv_history::Rule;
 
-use super::{item, run};
+use super::{SECONDS, item, run};
 
 /// The first leader has no room in its log for the rule, so the history begins after the restores.
 #[test]
@@ -35,6 +35,27 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
         plan.items = vec![restore(3_990); 200];
         run(&plan);
     }
+}
+
+/// The servers restart during a write. The agent's namesake reaches them first, so they refuse the agent.
+#[test]
+fn a_write_may_stay_unknown_at_an_agent_that_has_lost_its_name() {
+    let mut plan = Plan::calm_with(0, 3, 2, SECONDS * 15);
+    plan.duplicate_name = true;
+    let isolate =
+        |host, direction, length| Fault::Isolate { target: Target::Host(host), direction, length };
+    plan.items = vec![
+        item(0, isolate(4, Direction::Both, SECONDS * 3)),
+        item(4_900, isolate(3, Direction::To, SECONDS)),
+        item(5_500, isolate(3, Direction::Both, SECONDS * 9)),
+        item(5_500, Fault::Move { down: SECONDS / 10 }),
+    ];
+    // With this serial number, the client waits as long as its agent.
+    let ops = vec![Op { serial: 1, gap: SECONDS * 5, server: Some(3), action: Action::Set(0) }];
+    plan.scripts = vec![Script { ops, session: SessionOptions::default() }];
+    let outcome = run(&plan);
+    let write = outcome.history.iter().min_by_key(|it| it.request.sent).unwrap();
+    assert_eq!(write.observation.outcome, Unknown);
 }
 
 fn restore(millis: u64) -> Item {

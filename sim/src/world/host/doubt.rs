@@ -3,7 +3,9 @@
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_core::Agent;
 use tribune_core::rpc::Request;
+use tribune_gossip::Member;
 use tribune_state::Format;
 
 use super::World;
@@ -67,6 +69,7 @@ impl World {
         let got_voter = was_alone
             && faults().any(|it| matches!(it.what, Fault::Change { change: Change::AddVoter, .. }));
         let has_had_quorum = self.healed.contains(&n)
+            && !self.has_lost_name(n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
         let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set || got_voter;
         self.oracles.of(n).report.require(holds, "KV-4", || {
@@ -76,6 +79,16 @@ impl World {
                 now.since(began)
             )
         });
+    }
+
+    /// Whether all healed servers know another agent under this client agent's name, and therefore refuse its joins.
+    fn has_lost_name(&self, n: usize) -> bool {
+        let host = &self.hosts[n];
+        let servers = self.healed.iter().filter_map(|it| self.servers().get(*it)?.agent());
+        let is_namesake = |it: &Member| *it.name == *host.name && it.id != host.id;
+        self.plan.duplicate_name
+            && !host.is_server
+            && servers.map(Agent::members).all(|mut it| it.any(is_namesake))
     }
 
     pub(super) fn count_inquiry(&mut self, result: &Result<Response, Error>) {

@@ -245,9 +245,12 @@ impl World {
 
     fn change(&mut self, change: Change, server: usize) {
         let Some(leader) = self.leader() else { return };
-        // No request gives a vote to a new server that has not caught up.
+        // No request gives a vote to a new server that has not caught up. If a late heartbeat for its predecessor has
+        // reached it, it repairs its log until then.
         let term = self.hosts[leader].agent().map(|it| it.raft().term());
-        if self.hosts[server].was_replaced && Some(self.disks[server].last_id().term) < term {
+        let is_behind = Some(self.disks[server].last_id().term) < term
+            || self.hosts[server].agent().is_some_and(|it| it.raft().is_repairing());
+        if self.hosts[server].was_replaced && is_behind {
             return;
         }
         let id = self.hosts[server].id.into();

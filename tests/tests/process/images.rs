@@ -110,7 +110,17 @@ const ATTEMPT: &str = r#"cd /tmp; for n in 1 2; do
     printf %s $(curl -m 20 -sX PUT "127.0.0.1:8500/v1/kv/lock$$?acquire=$id&wait=1h")
 done"#;
 
-/// `COMPOSE_ROUNDS` sets how often the cluster goes down and up, and `COMPOSE` the program.
+/// Each container gets the lowest free address, so the server that had the lowest one starts last.
+fn order_for_other_addresses<'a>(
+    mut servers: [(&'a str, String); 3],
+    rng: &mut Rng,
+) -> [&'a str; 3] {
+    servers.sort_by(|a, b| b.1.cmp(&a.1));
+    rng.shuffle(&mut servers[..2]);
+    servers.map(|it| it.0)
+}
+
+/// `COMPOSE_ROUNDS` sets how often all containers are replaced, and `COMPOSE` the program.
 #[test]
 #[cfg_attr(lacks = "compose", ignore = "needs a Docker engine, docker-compose and busybox-static")]
 fn the_compose_example_finds_its_service_and_keeps_its_data_and_voters_at_other_addresses() {
@@ -146,7 +156,7 @@ fn the_compose_example_finds_its_service_and_keeps_its_data_and_voters_at_other_
             &[&["exec", token, &compose(&["ps", "-q", service])], arguments].concat(),
         )
     };
-    let works = || {
+    let addresses_once_ready = || {
         wait_for(&mut exec("client", &["nslookup", "-type=a", "web.service.consul"]), |it| {
             it.matches(&format!("Address: {net}.")).count() == 3
         });
@@ -161,21 +171,25 @@ fn the_compose_example_finds_its_service_and_keeps_its_data_and_voters_at_other_
             };
             addresses.iter().all(is_voter) && list.lines().count() == 4
         });
+        addresses
     };
     output(&mut command(&dir.join("up"), &[]));
-    works();
-    let (mut order, mut rng) = (["server1", "server2", "server3"], Rng::new(1));
+    let (mut addresses, mut rng) = (addresses_once_ready(), Rng::new(1));
     for round in 0..env::var("COMPOSE_ROUNDS").map_or(1, |it| it.parse().unwrap()) {
         wait_for(
             &mut exec("server2", &["tribune", "kv", "put", &format!("round/{round}"), "kept"]),
             |it| it.contains("Success"),
         );
-        compose(&["down"]);
-        order.rotate_left(1);
-        rng.shuffle(&mut order[..round % 3 + 1]);
-        order.iter().for_each(|it| _ = compose(&["up", "-d", it]));
+        // `down` would also remove the empty network, which Docker sometimes refuses (moby/moby#43286).
+        compose(&["rm", "--stop", "--force"]);
+        assert_eq!(compose(&["ps", "--all", "-q"]), "");
+        for server in order_for_other_addresses(addresses.clone(), &mut rng) {
+            compose(&["up", "-d", server]);
+        }
         compose(&["up", "-d"]);
-        works();
+        let moved = addresses_once_ready();
+        assert_ne!(moved, addresses);
+        addresses = moved;
         wait_for(&mut exec("server3", &["tribune", "kv", "get", "-recurse", "round/"]), |it| {
             it.matches("kept").count() == round + 1
         });

@@ -245,15 +245,17 @@ impl World {
 
     fn change(&mut self, change: Change, server: usize) {
         let Some(leader) = self.leader() else { return };
+        let id = self.hosts[server].id.into();
         // No request gives a vote to a new server that has not caught up. If a late heartbeat for its predecessor has
         // reached it, it repairs its log until then.
-        let term = self.hosts[leader].agent().map(|it| it.raft().term());
-        let is_behind = Some(self.disks[server].last_id().term) < term
-            || self.hosts[server].agent().is_some_and(|it| it.raft().is_repairing());
+        let Some(node) = self.hosts[leader].agent().map(tribune_core::Agent::raft) else { return };
+        let gives_vote = matches!(change, Change::AddVoter | Change::Promote)
+            && !node.configuration().is_voter(id);
+        let is_behind = self.disks[server].last_id().term < node.term()
+            || gives_vote && self.hosts[server].agent().is_some_and(|it| it.raft().is_repairing());
         if self.hosts[server].was_replaced && is_behind {
             return;
         }
-        let id = self.hosts[server].id.into();
         let address = self.hosts[server].rpc_address();
         let change = match change {
             Change::AddVoter => raft::Change::AddVoter { id, address },

@@ -5,7 +5,7 @@ use tribune_api::http::Response;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::Agent;
 use tribune_core::rpc::Request;
-use tribune_gossip::Member;
+use tribune_gossip::{Member, Status};
 use tribune_state::Format;
 
 use super::World;
@@ -81,11 +81,12 @@ impl World {
         });
     }
 
-    /// Whether all healed servers know another agent under this client agent's name, and therefore refuse its joins.
+    /// Whether all healed servers know a live namesake of this client agent, and therefore refuse its joins.
     fn has_lost_name(&self, n: usize) -> bool {
         let host = &self.hosts[n];
         let servers = self.healed.iter().filter_map(|it| self.servers().get(*it)?.agent());
-        let is_namesake = |it: &Member| *it.name == *host.name && it.id != host.id;
+        let is_namesake =
+            |it: &Member| *it.name == *host.name && it.id != host.id && it.status == Status::Alive;
         self.plan.duplicate_name
             && !host.is_server
             && servers.map(Agent::members).all(|mut it| it.any(is_namesake))

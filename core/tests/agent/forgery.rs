@@ -5,16 +5,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use tribune_api::agent::AgentCall;
-use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_core::PoolKind::{Lan, Wan};
 use tribune_core::rpc::Call;
 use tribune_core::security::TlsStatus;
-use tribune_gossip::message::{Alive, Message, SuspectMessage};
+use tribune_gossip::message::{Message, SuspectMessage};
 use tribune_gossip::{Member, Tags};
 use tribune_state::{Command, Registration};
 
-use crate::world::{Sent, World, kv_set, secs};
+use crate::world::{Sent, World, alive, kv_set, secs};
 
 const SERVERS: [&str; 3] = ["n1", "n2", "n3"];
 const ATTACKER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 66));
@@ -55,11 +54,6 @@ fn member(world: &World, name: &str) -> Member {
 fn node(world: &World, name: &str) -> Option<(NodeId, IpAddr)> {
     let snapshot = world.agent(&world.leader().unwrap()).view().snapshot;
     snapshot.all().node(name).1.map(|it| (it.id.unwrap(), it.address.parse().unwrap()))
-}
-
-fn alive(name: &str, id: NodeId, ip: IpAddr, tags: &Tags) -> Message {
-    let (name, addr, tags) = (name.into(), (ip, 8_301).into(), cbor::encode(tags));
-    Message::Alive(Alive { incarnation: 100, name, id, addr, tags })
 }
 
 fn server_tags(name: &str, value: &str) -> Tags {

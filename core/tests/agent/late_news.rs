@@ -1,15 +1,13 @@
 //! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
 
 use tribune_api::plan::Consistency;
-use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::security::TlsStatus;
 use tribune_core::{Agent, PoolKind, ServerMessage};
-use tribune_gossip::message::{Alive, Message as GossipMessage};
 use tribune_raft::{Change, Entry, Message, Payload};
 
-use crate::world::{Sent, World, kv_set, secs};
+use crate::world::{Sent, World, alive, kv_set, secs};
 
 /// Runs a test without TLS, and with TLS that proves roles. The servers have just started.
 fn in_both_modes(servers: u128, test: impl Fn(World)) {
@@ -184,9 +182,7 @@ fn servers_stay_together_although_each_hears_of_the_former_addresses_of_the_othe
         let members: Vec<_> = world.agent(&leader).members().cloned().collect();
         world.losses.packets = true;
         for (host, it) in (70..).zip(members) {
-            let (addr, tags) = (([10, 0, 0, host], 8_301).into(), cbor::encode(&it.tags));
-            let alive = Alive { incarnation: 100, name: (*it.name).into(), id: it.id, addr, tags };
-            world.forge(PoolKind::Lan, &GossipMessage::Alive(alive));
+            world.forge(PoolKind::Lan, &alive(&it.name, it.id, [10, 0, 0, host].into(), &it.tags));
         }
         world.losses.packets = false;
         for pause in [3, 60] {

@@ -29,7 +29,7 @@ pub use config::server_config;
 use disk::Disk;
 use net::Losses;
 pub use net::Sent;
-pub use pool::{ALIVE, FAILED, LEFT};
+pub use pool::{ALIVE, FAILED, LEFT, alive};
 pub use queries::*;
 pub use request::Ticket;
 

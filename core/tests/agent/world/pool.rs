@@ -1,12 +1,14 @@
 //! Joining the gossip pools, and listing their members.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use tribune_api::agent::AgentCall;
 use tribune_base::cbor;
+use tribune_base::id::NodeId;
 use tribune_core::{Call, Input, PoolKind};
+use tribune_gossip::Tags;
 use tribune_gossip::codec::VERSION;
-use tribune_gossip::message::Message;
+use tribune_gossip::message::{Alive, Message};
 
 use super::{Host, Ticket, World};
 
@@ -14,6 +16,12 @@ use super::{Host, Ticket, World};
 pub const ALIVE: u8 = 1;
 pub const LEFT: u8 = 3;
 pub const FAILED: u8 = 4;
+
+/// News of a member, with a greater incarnation than the member has.
+pub fn alive(name: &str, id: NodeId, ip: IpAddr, tags: &Tags) -> Message {
+    let (name, addr, tags) = (name.into(), (ip, 8_301).into(), cbor::encode(tags));
+    Message::Alive(Alive { incarnation: 100, name, id, addr, tags })
+}
 
 impl World {
     /// Delivers a gossip message to all agents, from an address without an agent.

@@ -459,7 +459,7 @@ impl Agent {
             (call, _) if !cx.admits(peer, call.route()) => Err(RpcError::Denied),
             (rpc::Call::Keyring { pool, query }, _) => membership.keyring_operation(pool, query),
             (rpc::Call::Exchange { pool, from, payload }, _) => {
-                let reply = membership.on_exchange(cx.now(), pool, from, payload);
+                let reply = membership.on_exchange(cx, pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
             (rpc::Call::Identify, Some(_)) => Ok(membership.identity(self.news.evictions(cx))),

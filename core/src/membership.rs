@@ -122,12 +122,12 @@ impl Membership {
     /// Answers a message of another member that was too long for a packet.
     pub(crate) fn on_exchange(
         &mut self,
-        now: Instant,
+        cx: &Cx,
         pool: PoolKind,
         from: SocketAddr,
         payload: Bytes,
     ) -> Option<rpc::Reply> {
-        self.pool_mut(pool)?.on_exchange(now, from, payload)
+        self.pool_mut(pool)?.on_exchange(cx, from, payload)
     }
 
     /// Processes the answer to such a message of this agent. `None`: the call has failed.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_base::bug;
 use tribune_base::cbor::{self, Malformed};
+use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::codec::{self, VERSION};
@@ -36,11 +37,24 @@ impl Pool {
         from: SocketAddr,
         request: Bytes,
     ) -> Option<Bytes> {
+        self.handle_exchange_preferring(now, from, request, |_| false)
+    }
+
+    /// Like [`Self::handle_exchange`], but a preferred sender takes its name from a member that is not preferred.
+    ///
+    /// Otherwise the first member that is heard of keeps a name, also if the news of it was outdated.
+    pub fn handle_exchange_preferring(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        request: Bytes,
+        is_preferred: impl Fn(NodeId) -> bool,
+    ) -> Option<Bytes> {
         self.advance(now);
         if self.leaving.has_left() {
             return None;
         }
-        let Ok(response) = self.respond(from, &request) else {
+        let Ok(response) = self.respond(from, &request, &is_preferred) else {
             self.counters.malformed += 1;
             return None;
         };
@@ -50,7 +64,12 @@ impl Pool {
         Some(bytes)
     }
 
-    fn respond(&mut self, from: SocketAddr, request: &[u8]) -> Result<StreamMessage, Malformed> {
+    fn respond(
+        &mut self,
+        from: SocketAddr,
+        request: &[u8],
+        is_preferred: &dyn Fn(NodeId) -> bool,
+    ) -> Result<StreamMessage, Malformed> {
         let (version, pool, request) = codec::header(request)?;
         if VERSION < version {
             let name = Arc::from("");
@@ -62,7 +81,11 @@ impl Pool {
             let reason = Refusal::Pool { name: name.into(), pool: pool.into() };
             return Ok(self.reject(name, addr, reason));
         }
-        if let Some(reason) = request.sender().and_then(|it| self.refusal(it)) {
+        if let Some(sender) = request.sender()
+            && let Some(reason) = self.refusal(sender)
+            && !(matches!(reason, Refusal::Name { .. })
+                && self.hand_over_name(sender, is_preferred))
+        {
             return Ok(self.reject(name, addr, reason));
         }
         match request {

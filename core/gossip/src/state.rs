@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tribune_base::bug;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::hash::fnv1a;
+use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::broadcast::Subject;
@@ -143,6 +144,25 @@ impl Pool {
             Admission::Refused(reason) => Some(reason),
             Admission::New | Admission::Known(_) => None,
         }
+    }
+
+    /// Gives a name to the sender of an exchange, if the sender is preferred and the holder is not. Returns whether
+    /// the sender has got the name.
+    pub(crate) fn hand_over_name(
+        &mut self,
+        sender: &Alive,
+        is_preferred: &dyn Fn(NodeId) -> bool,
+    ) -> bool {
+        let Some(slot) = self.members.find(&sender.name) else { return false };
+        let Member { id, incarnation, .. } = self.members.get(slot).member;
+        if slot == self.me || is_preferred(id) || !is_preferred(sender.id) {
+            return false;
+        }
+        let Ok(tags) = self.intern(&sender.tags) else { return false };
+        let identity = Identity::new(&*sender.name, sender.id, sender.addr, tags);
+        // If the holder's incarnation is greater, the response makes the sender exceed it.
+        self.update(slot, identity, incarnation.max(sender.incarnation));
+        true
     }
 
     /// Adds a new member, and applies earlier messages about it.
@@ -476,7 +496,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
     use std::sync::Arc;
-    use tribune_base::id::{NodeId, Uuid};
+    use tribune_base::id::Uuid;
 
     #[test]
     fn only_servers_may_join_the_wan_pool() {

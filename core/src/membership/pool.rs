@@ -14,7 +14,7 @@ use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
 use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
-use tribune_base::id::ClusterId;
+use tribune_base::id::{ClusterId, NodeId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{
     EventError, ExchangeId, Identity, Member, MemberEvent, Output as PoolOutput, Pool, Query,
@@ -126,13 +126,17 @@ impl Gossip {
     }
 
     /// Processes a message of a member that was too long for a packet. Returns the answer.
+    ///
+    /// A server of the Raft configuration gets its name at once. Outdated news of its predecessor would otherwise keep
+    /// it out until the name is free, and an election may need its vote.
     pub(super) fn on_exchange(
         &mut self,
-        now: Instant,
+        cx: &Cx,
         from: SocketAddr,
         payload: Bytes,
     ) -> Option<Reply> {
-        let payload = self.pool.handle_exchange(now, from, payload)?;
+        let is_in_raft = |id: NodeId| cx.directory.member_address(id.into()).is_some();
+        let payload = self.pool.handle_exchange_preferring(cx.now(), from, payload, is_in_raft)?;
         Some(Reply::Exchange { pool: self.kind, payload })
     }
 

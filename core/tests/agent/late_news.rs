@@ -1,7 +1,7 @@
 //! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
 
 use tribune_api::plan::Consistency;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::security::TlsStatus;
 use tribune_core::{Agent, PoolKind, ServerMessage};
@@ -193,6 +193,59 @@ fn servers_stay_together_although_each_hears_of_the_former_addresses_of_the_othe
             assert_eq!(world.put(&follower, "/v1/kv/x", "1").0, 200, "{case}");
         }
     });
+}
+
+/// An agent that has missed the replacement of the servers is the first to reach them after a move.
+#[test]
+fn servers_find_each_other_although_they_hear_of_their_predecessors_first() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        world.end_retry_joins();
+        let names = world.names();
+        let members: Vec<_> = world.agent("n1").members().cloned().collect();
+        for action in [World::stop, World::change_address, World::start] {
+            names.iter().for_each(|it| action(&mut world, it));
+        }
+        for (id, it) in (70..).zip(&members) {
+            world.forge(PoolKind::Lan, &alive(&it.name, NodeId(Uuid(id)), it.addr.ip(), &it.tags));
+        }
+        for name in &names {
+            names.iter().for_each(|it| _ = world.join(name, it));
+        }
+        for pause in [3, 60] {
+            world.run(secs(pause));
+            let case = format!("after {pause} s with {:?}", world.tls);
+            assert!(world.leader().is_some(), "{case}");
+            for name in &names {
+                let known = world.agent(name).members().map(|it| (it.id, it.status));
+                assert!(known.eq(members.iter().map(|it| (it.id, it.status))), "{name} {case}");
+                assert_eq!(world.put(name, "/v1/kv/x", "1").0, 200, "{name} {case}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_server_of_the_raft_configuration_loses_its_name_to_no_other_server() {
+    for is_new in [false, true] {
+        in_both_modes(3, |mut world| {
+            world.run(secs(5));
+            let [leader, holder, claimant] = roles(&world);
+            world.stop(&claimant);
+            // The id of a live member would be refused under any other name.
+            world.run(secs(20));
+            if is_new {
+                world.wipe(&claimant);
+                world.change_id(&claimant);
+            }
+            world.rename(&claimant, &holder);
+            world.start(&claimant);
+            world.join(&claimant, &leader);
+            world.run(Duration::from_millis(50));
+            let known = world.agent(&leader).members().find(|it| *it.name == *holder).unwrap();
+            assert_eq!(world.id(&holder), known.id.into());
+        });
+    }
 }
 
 #[test]

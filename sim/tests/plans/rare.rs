@@ -42,19 +42,39 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
 fn a_write_may_stay_unknown_at_an_agent_that_has_lost_its_name() {
     let mut plan = Plan::calm_with(0, 3, 2, SECONDS * 15);
     plan.duplicate_name = true;
-    let isolate =
-        |host, direction, length| Fault::Isolate { target: Target::Host(host), direction, length };
     plan.items = vec![
         item(0, isolate(4, Direction::Both, SECONDS * 3)),
         item(4_900, isolate(3, Direction::To, SECONDS)),
         item(5_500, isolate(3, Direction::Both, SECONDS * 9)),
         item(5_500, Fault::Move { down: SECONDS / 10 }),
     ];
+    assert_write_stays_unknown(plan, 3);
+}
+
+/// The leader removes a server, but the confirmation does not reach that server. So it keeps running.
+#[test]
+fn a_write_may_stay_unknown_at_a_removed_server() {
+    let mut plan = Plan::calm_with(0, 3, 0, SECONDS * 15);
+    plan.items = vec![
+        item(3_500, Fault::Transfer { to: Some(0) }),
+        item(4_700, Fault::Stall { target: Target::Host(1), length: SECONDS / 2 }),
+        item(4_700, Fault::Leave { target: Target::Host(2), down: SECONDS }),
+        item(4_990, isolate(2, Direction::To, SECONDS * 6)),
+    ];
+    assert_write_stays_unknown(plan, 2);
+}
+
+const fn isolate(host: usize, direction: Direction, length: Duration) -> Fault {
+    Fault::Isolate { target: Target::Host(host), direction, length }
+}
+
+/// Runs a plan in which a write reaches `host` after five seconds.
+fn assert_write_stays_unknown(mut plan: Plan, host: u32) {
     // With this serial number, the client waits as long as its agent.
-    let ops = vec![Op { serial: 1, gap: SECONDS * 5, server: Some(3), action: Action::Set(0) }];
+    let ops = vec![Op { serial: 1, gap: SECONDS * 5, server: Some(host), action: Action::Set(0) }];
     plan.scripts = vec![Script { ops, session: SessionOptions::default() }];
     let outcome = run(&plan);
-    let write = outcome.history.iter().min_by_key(|it| it.request.sent).unwrap();
+    let write = outcome.history.iter().min_by_key(|it| it.request.sent).expect("a write was sent");
     assert_eq!(write.observation.outcome, Unknown);
 }
 

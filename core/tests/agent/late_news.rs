@@ -1,5 +1,7 @@
 //! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
 
+use serde_json::Value;
+use tribune_api::agent::AgentCall;
 use tribune_api::plan::Consistency;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::Duration;
@@ -223,6 +225,32 @@ fn servers_find_each_other_although_they_hear_of_their_predecessors_first() {
             }
         }
     });
+}
+
+#[test]
+fn a_server_takes_its_name_from_its_predecessor_in_the_wan_pool_too() {
+    let mut world = World::of_datacenters(&[3, 1]);
+    world.run(secs(5));
+    let address_of_n2 = |world: &mut World| {
+        let call = AgentCall::Members { wan: true, filter: None, pretty: false };
+        let asked = world.call_agent("n1", call);
+        let rows: Vec<Value> = serde_json::from_slice(&world.reply(asked).body).unwrap();
+        rows.iter().find(|it| it["Name"] == "n2.dc1").unwrap()["Addr"].clone()
+    };
+    let current = address_of_n2(&mut world);
+    let tags = world.agent("n1").members().find(|it| &*it.name == "n2").unwrap().tags.clone();
+    world.stop("n1");
+    world.set_cut_off("n1", true);
+    world.start("n1");
+    world.forge(PoolKind::Wan, &alive("n2.dc1", NodeId(Uuid(70)), [10, 0, 0, 70].into(), &tags));
+    assert_eq!(address_of_n2(&mut world), "10.0.0.70");
+    world.set_cut_off("n1", false);
+    world.join_wan("n2", "n1");
+    for pause in [1, 60] {
+        world.run(secs(pause));
+        assert_eq!(address_of_n2(&mut world), current, "after {pause} s");
+        assert!(world.members_wan("n1").contains(&("n2.dc1".into(), 1)), "after {pause} s");
+    }
 }
 
 #[test]

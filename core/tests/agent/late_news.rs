@@ -1,7 +1,5 @@
 //! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
 
-use serde_json::Value;
-use tribune_api::agent::AgentCall;
 use tribune_api::plan::Consistency;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::Duration;
@@ -232,9 +230,7 @@ fn a_server_takes_its_name_from_its_predecessor_in_the_wan_pool_too() {
     let mut world = World::of_datacenters(&[3, 1]);
     world.run(secs(5));
     let address_of_n2 = |world: &mut World| {
-        let call = AgentCall::Members { wan: true, filter: None, pretty: false };
-        let asked = world.call_agent("n1", call);
-        let rows: Vec<Value> = serde_json::from_slice(&world.reply(asked).body).unwrap();
+        let rows = world.member_rows("n1", true);
         rows.iter().find(|it| it["Name"] == "n2.dc1").unwrap()["Addr"].clone()
     };
     let current = address_of_n2(&mut world);

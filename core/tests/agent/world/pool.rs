@@ -63,15 +63,18 @@ impl World {
         self.members_of(at, true)
     }
 
-    fn members_of(&mut self, at: &str, wan: bool) -> Vec<(String, u8)> {
+    /// The answer of `at` to a request for the members of a pool.
+    pub fn member_rows(&mut self, at: &str, wan: bool) -> Vec<serde_json::Value> {
         let call = AgentCall::Members { wan, filter: None, pretty: false };
         let asked = self.call_agent(at, call);
-        let body = self.reply(asked).body;
-        let rows: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        serde_json::from_slice(&self.reply(asked).body).unwrap()
+    }
+
+    fn members_of(&mut self, at: &str, wan: bool) -> Vec<(String, u8)> {
         let row = |it: &serde_json::Value| {
             (it["Name"].as_str().unwrap().to_owned(), it["Status"].as_u64().unwrap() as u8)
         };
-        rows.as_array().unwrap().iter().map(row).collect()
+        self.member_rows(at, wan).iter().map(row).collect()
     }
 
     /// From now on, the servers run as without `retry_join`.

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread::{self, sleep};
 use std::time::{Duration, SystemTime};
 
 use tribune_tests::agent::Agent;
+use tribune_tests::child::clean_command;
 use tribune_tests::dns::{answer_count, question};
 use tribune_tests::docker::{Docker, docker};
 
@@ -18,7 +19,8 @@ fn main() {
     let agent = Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", "-containers"]);
     let format = "--format={{.Action}} {{.Actor.Attributes.name}} {{.TimeNano}}";
     let arguments = ["events", "--filter=event=start", "--filter=event=kill", format];
-    let mut events = Command::new("docker").args(arguments).stdout(Stdio::piped()).spawn().unwrap();
+    let mut events =
+        clean_command("docker").args(arguments).stdout(Stdio::piped()).spawn().unwrap();
     let mut answered = BTreeMap::new();
     let mut measure = |event: &str, n: usize, count: u16, act: &(dyn Fn() + Sync)| {
         let name = engine.named(&n.to_string());

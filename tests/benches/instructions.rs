@@ -13,6 +13,7 @@ use std::time::Duration;
 use std::{env, fs, mem, thread};
 
 use tribune_tests::agent::{Agent, WAIT_MAX, eventually, parse, root};
+use tribune_tests::child::clean_command;
 use tribune_tests::secure::secret;
 
 fn main() {
@@ -56,7 +57,7 @@ fn build_and_measure() {
     build.args(["build", "--profile=dist", "-p", "tribune-server"]).current_dir(root());
     assert!(build.status().unwrap().success(), "the binary does not build");
     let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("dist").join("tribune");
-    let mut again = Command::new(env::current_exe().unwrap());
+    let mut again = clean_command(env::current_exe().unwrap());
     again.args(env::args_os().skip(1)).env("TRIBUNE_BINARY", binary);
     assert!(again.status().unwrap().success(), "the benchmark has failed");
 }
@@ -135,7 +136,7 @@ fn receive(mut stream: &TcpStream) {
 }
 
 fn control(agent: &Agent, command: &str) {
-    let output = Command::new("vgdb").arg(format!("--pid={}", agent.pid())).arg(command).output();
+    let output = clean_command("vgdb").arg(format!("--pid={}", agent.pid())).arg(command).output();
     assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::child::{clean_command, reset_process};
 use crate::ports::Ports;
 
 /// An agent process. Dropping it kills the process and deletes its directory.
@@ -257,7 +258,7 @@ impl Agent {
     pub fn delay_flushes(&mut self, delay: Duration) {
         let id = self.child.as_ref().expect("the agent runs").id().to_string();
         let inject = format!("--inject=fsync,fdatasync:delay_exit={}", delay.as_micros());
-        let mut strace = Command::new("strace");
+        let mut strace = clean_command("strace");
         strace.args(["-qf", "-o/dev/null", "--trace=fsync,fdatasync", &inject, "-p", &id]);
         self.tracer = Some(strace.spawn().expect("`strace` is installed"));
     }
@@ -365,7 +366,7 @@ impl Agent {
     /// Runs `tribune` with `arguments` as a client of this agent.
     pub fn cli(&self, arguments: &[&str]) -> std::process::Output {
         let address = format!("http://{}", self.http);
-        let mut command = Command::new(binary());
+        let mut command = clean_command(binary());
         command.args(arguments).env("CONSUL_HTTP_ADDR", address);
         if let Some(ports) = &self.https {
             command.env("CONSUL_HTTP_ADDR", format!("https://127.0.0.1:{}", ports.list()[0]));
@@ -476,12 +477,12 @@ impl Place {
     /// binary, so that signals reach it.
     fn command(&self, binary: &Path, limits: &[String]) -> Command {
         if !limits.is_empty() {
-            let mut command = Command::new("prlimit");
+            let mut command = clean_command("prlimit");
             command.args(limits).arg(binary);
             return command;
         }
-        let Some(namespace) = &self.namespace else { return Command::new(binary) };
-        let mut command = Command::new("ip");
+        let Some(namespace) = &self.namespace else { return clean_command(binary) };
+        let mut command = clean_command("ip");
         command.args(["netns", "exec", namespace]).arg(binary);
         command
     }
@@ -517,7 +518,7 @@ impl Response {
 
 /// Sends a signal to a process by its name.
 pub fn signal(child: &Child, name: &str) {
-    let sent = Command::new("kill").args([format!("-{name}"), child.id().to_string()]).status();
+    let sent = clean_command("kill").args([format!("-{name}"), child.id().to_string()]).status();
     assert!(sent.expect("`kill` can be started").success());
 }
 
@@ -567,11 +568,16 @@ fn program(variable: &str, name: &str) -> PathBuf {
 /// Creates a new temporary directory.
 pub fn scratch() -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
+    reset_process();
     let n = NEXT.fetch_add(1, Ordering::Relaxed);
     let name = format!("tribune-test-{}-{n}", std::process::id());
     let dir = std::env::temp_dir().join(name);
-    fs::create_dir_all(&dir).expect("the temporary directory is writable");
-    dir
+    match fs::create_dir(&dir) {
+        Ok(()) => dir,
+        // An earlier process with the same id has left it.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => scratch(),
+        Err(error) => panic!("{}: {error}", dir.display()),
+    }
 }
 
 /// Parses a complete HTTP response whose body is not chunked.

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use crate::agent::{binary, eventually, scratch, signal};
+use crate::child::clean_command;
 
 /// A directory, and the agent for the commands that run in it. Dropping it deletes the directory.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ impl Workplace {
 
     /// Prepares `tribune` with the words of `line`, and then with `more`.
     pub fn command(&self, line: &str, more: &[&str]) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = clean_command(binary());
         command.args(line.split(' ')).args(more).current_dir(&self.dir).stdin(Stdio::null());
         command.env("CONSUL_HTTP_ADDR", self.http.to_string());
         command

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::agent::scratch;
+use crate::child::clean_command;
 
 /// The containers and images of one test. Dropping it removes them.
 #[derive(Debug)]
@@ -40,7 +41,7 @@ impl Docker {
     /// Makes an image of the files in `root`, with one instruction of a Dockerfile.
     pub fn import(&self, root: &Path, image: &str, instruction: &str) {
         let line = r#"tar -c -C "$0" . | docker import --change "$1" - "$2""#;
-        output(Command::new("sh").args(["-c", line]).arg(root).args([instruction, image]));
+        output(clean_command("sh").args(["-c", line]).arg(root).args([instruction, image]));
     }
 
     /// The full name of a container or an image of this test.
@@ -62,14 +63,14 @@ impl Drop for Docker {
             docker network ls -q --filter "name=$0" | xargs -r docker network rm
             docker volume ls -q --filter "name=$0" | xargs -r docker volume rm
             docker images --format '{{.Repository}}:{{.Tag}}' | grep -F "$0" | xargs -r docker rmi"#;
-        _ = Command::new("sh").args(["-c", script, &self.name]).output();
+        _ = clean_command("sh").args(["-c", script, &self.name]).output();
         _ = fs::remove_dir_all(&self.dir);
     }
 }
 
 /// Runs `docker`, which must succeed, and returns its output.
 pub fn docker(arguments: &[&str]) -> String {
-    output(Command::new("docker").args(arguments))
+    output(clean_command("docker").args(arguments))
 }
 
 /// Runs a command, which must succeed, and returns its output without the white space at its ends.

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
+pub mod child;
 pub mod client;
 pub mod cluster;
 pub mod datacenter;

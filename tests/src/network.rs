@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
-use std::process::{self, Command};
+use std::process::{self};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::agent::Place;
+use crate::child::clean_command;
 
 /// Network namespaces that are connected by a bridge. They are deleted when the value is dropped.
 ///
@@ -116,6 +117,6 @@ fn enter(namespace: &File) -> bool {
 
 /// Runs `ip` and returns whether it succeeded.
 fn ip_command(arguments: &str) -> bool {
-    let run = Command::new("ip").args(arguments.split(' ')).output();
+    let run = clean_command("ip").args(arguments.split(' ')).output();
     run.is_ok_and(|it| it.status.success())
 }

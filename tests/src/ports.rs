@@ -3,6 +3,7 @@
 //! The ports are below the ephemeral range of Linux (32,768 and above). Therefore no outgoing connection
 //! takes one of them between its reservation and the start of the agent.
 
+use std::cell::RefCell;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 /// The number of ports per agent.
@@ -14,7 +15,13 @@ const BLOCK: u16 = COUNT + 1;
 const FIRST: u16 = 10_000;
 const BLOCKS: u16 = (32_768 - FIRST) / BLOCK;
 
-/// Ports that no other test uses while this value exists.
+thread_local! {
+    /// Keeps the reservations of a test until its end. Its agents still call a member that has gone, and would
+    /// otherwise reach an agent of another test.
+    static RESERVED: RefCell<Vec<TcpListener>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Ports that no other test uses while this value or the reserving thread exists.
 #[derive(Debug)]
 pub struct Ports {
     /// The listener on the first port of the block. It reserves the whole block.
@@ -28,10 +35,13 @@ impl Ports {
         let start = (std::process::id() % u32::from(BLOCKS)) as u16;
         let blocks = (start..BLOCKS).chain(0..start).map(|it| FIRST + it * BLOCK);
         let listeners = blocks.filter_map(|it| TcpListener::bind(loopback(it)).ok());
-        listeners
+        let ports = listeners
             .map(|listener| Self { listener })
             .find(|it| it.list().into_iter().all(is_free))
-            .expect("there are enough ports for the tests")
+            .expect("there are enough ports for the tests");
+        let listener = ports.listener.try_clone().expect("the socket can be cloned");
+        RESERVED.with_borrow_mut(|it| it.push(listener));
+        ports
     }
 
     /// Returns the ports in ascending order.

@@ -250,7 +250,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "tokio",
         ],
     ),
-    ("tests", &[], &["rustix", "serde_json"]),
+    ("tests", &[], &["nix", "rustix", "serde_json", "tokio"]),
     ("tests/golden", &[], &["similar"]),
 ];
 
@@ -448,6 +448,17 @@ fn outgoing_connections_are_opened_in_one_file() {
     let found: Vec<_> =
         files.filter(|it| fs::read_to_string(it).unwrap().contains(opens)).collect();
     assert_eq!(found, [root().join("io/src/net.rs")]);
+}
+
+/// Only Cargo needs the caller's settings, such as a proxy.
+#[test]
+fn tests_start_programs_through_the_harness() {
+    let starts = |file: &PathBuf| {
+        let text = fs::read_to_string(file).unwrap();
+        text.lines().any(|it| it.contains(concat!("Command", "::new(")) && !it.contains("CARGO"))
+    };
+    let files = sources().into_iter().filter(|it| it.starts_with(root().join("tests")));
+    assert_eq!(files.filter(starts).collect::<Vec<_>>(), [root().join("tests/src/child.rs")]);
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! The parts of access control that need a process: DNS, files, backups and the log.
 
-use std::process::Command;
-
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::dns::{answer_count, question};
 
 const ACL: &str =
@@ -75,7 +74,7 @@ fn tokens_survive_a_restore_although_no_file_has_their_secrets() {
     );
     assert_eq!(new.put("/v1/acl/bootstrap", "").status, 403);
     let is_stored = |text: &str| {
-        Command::new("grep")
+        clean_command("grep")
             .args(["-rqF", text])
             .args([old.dir(), new.dir()])
             .status()

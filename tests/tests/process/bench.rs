@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, binary, eventually, signal};
+use tribune_tests::child::clean_command;
 
 #[test]
 fn all_workloads_succeed_and_remove_only_their_own_data() {
@@ -70,7 +71,7 @@ fn run(agent: &Agent, arguments: &[&str]) -> (i32, Vec<Value>, String) {
 }
 
 fn bench(agent: &Agent, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary());
+    let mut command = clean_command(binary());
     command.args(["bench", "-format=json", "-keys=10", "-connections=4", "-watchers=5"]);
     command.arg(format!("-http-addr={}", agent.http)).arg(format!("-dns-addr={}", agent.dns));
     command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());

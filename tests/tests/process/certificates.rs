@@ -7,6 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, binary, eventually, scratch};
+use tribune_tests::child::clean_command;
 use tribune_tests::ports::Ports;
 
 use crate::tls::text;
@@ -62,7 +63,7 @@ impl Pki {
     }
 
     fn command(&self, program: impl AsRef<std::ffi::OsStr>, line: &str) -> Command {
-        let mut command = Command::new(program);
+        let mut command = clean_command(program);
         command.args(line.split_whitespace()).current_dir(&self.0);
         command
     }

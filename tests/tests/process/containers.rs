@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::{env, io, thread};
 
 use serde_json::{Value, json};
 use tribune_base::rng::Rng;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::dns::{answer_count, question};
 use tribune_tests::docker::{Docker, docker};
 
@@ -77,7 +77,7 @@ fn a_container_is_in_dns_while_it_is_healthy_and_a_bad_label_affects_only_its_ow
     let job = engine.run("job", &["-p", "80", "-l", &label], &["sh", "-c", script]);
     eventually("the job is registered", || instances(&agent, service).contains_key(&job));
     // The container may end before the command does.
-    Command::new("docker").args(["exec", &job, "touch", "/end"]).output().unwrap();
+    clean_command("docker").args(["exec", &job, "touch", "/end"]).output().unwrap();
     eventually("a crash is shown", || {
         own_check(&instances(&agent, service)[&job])["Output"].to_string().contains("exit code 3")
     });

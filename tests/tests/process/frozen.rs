@@ -3,11 +3,11 @@
 #![allow(clippy::print_stdout)] // The times are shown, and not checked.
 
 use std::fs;
-use std::process::Command;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use tribune_tests::agent::{Agent, eventually, signal};
+use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
@@ -61,7 +61,7 @@ fn a_leader_whose_main_thread_is_busy_keeps_its_followers_and_its_calls(mode: Mo
     let mut threads = fs::read_dir(format!("/proc/{}/task", leader.pid())).unwrap().flatten();
     let main = threads.find(|it| fs::read(it.path().join("comm")).is_ok_and(|it| it == b"node\n"));
     let delay = format!("--inject=/^epoll_p?wait$:delay_exit={}:when=1", STALL.as_micros());
-    let mut strace = Command::new("strace");
+    let mut strace = clean_command("strace");
     strace.args(["-q", "-o/dev/null", &delay, "-p"]).arg(main.unwrap().file_name());
     let mut strace = strace.spawn().unwrap();
     eventually("a write has waited for the leader", || {
@@ -83,7 +83,7 @@ fn servers_that_pause_together_keep_their_leader() {
     let script = format!(
         "kill -STOP {leader}; sleep 0.15; kill -STOP {one} {other}; sleep 2; kill -CONT {one} {other} {leader}"
     );
-    assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
+    assert!(clean_command("sh").args(["-c", &script]).status().unwrap().success());
     assert_eq!(all.client.put("/v1/kv/a", "").text(), "true");
     assert_eq!(complaints(&all), before);
 }

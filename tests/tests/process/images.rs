@@ -7,10 +7,11 @@ use std::{env, fs, thread};
 
 use tribune_base::rng::Rng;
 use tribune_tests::agent::{binary, root};
+use tribune_tests::child::clean_command;
 use tribune_tests::docker::{Docker, docker, output};
 
 fn build_image(engine: &Docker, options: &[&str]) -> Command {
-    let mut build = Command::new(root().join("server/packaging/build-image"));
+    let mut build = clean_command(root().join("server/packaging/build-image"));
     build.env("ENGINE", "docker").env("VERSION", &engine.name).args(options).arg(binary());
     build
 }
@@ -37,9 +38,9 @@ fn base_image(engine: &Docker) -> String {
             ldd "$program" | grep -o '/[^ ]*' | xargs cp --parents -nL -t "$0"
         done; true"#;
     let programs = ["chown", "curl", "grep", "id", "ln", "mkdir", "setpriv", "stat"];
-    output(Command::new("sh").args(["-c", script]).arg(&root).args(programs));
+    output(clean_command("sh").args(["-c", script]).arg(&root).args(programs));
     fs::copy(binary(), root.join("program")).unwrap();
-    output(Command::new("sh").args(["-c", r#"ldd "$0/program" | grep -o '/[^ ]*' | xargs cp --parents -L -t "$0"; rm "$0/program""#]).arg(&root));
+    output(clean_command("sh").args(["-c", r#"ldd "$0/program" | grep -o '/[^ ]*' | xargs cp --parents -L -t "$0"; rm "$0/program""#]).arg(&root));
     engine.import(&root, &image, "CMD []");
     image
 }
@@ -79,7 +80,7 @@ fn the_second_image_has_the_conventions_of_consuls() {
         let name = engine.named(&n.to_string());
         docker(&[&["run", "-d", "--name", &name], options, &[&image], arguments].concat());
         let exec = |line: &str| {
-            let mut command = Command::new("docker");
+            let mut command = clean_command("docker");
             command.args(["exec", &name, "sh", "-c", line]);
             command
         };
@@ -144,7 +145,7 @@ fn the_compose_example_finds_its_service_and_keeps_its_data_and_voters_at_other_
         ("BUSYBOX_IMAGE", &busybox),
     ];
     let command = |program: &Path, arguments: &[&str]| {
-        let mut command = Command::new(program);
+        let mut command = clean_command(program);
         command.current_dir(&dir).envs(variables).args(arguments);
         command
     };

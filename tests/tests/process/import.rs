@@ -13,6 +13,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, binary, eventually, scratch, signal};
+use tribune_tests::child::clean_command;
 
 /// Has each kind of object, the management token `root`, an expired token and a legacy token.
 const SNAPSHOT: &[u8] = include_bytes!("import/consul-1.8.7.snap");
@@ -31,7 +32,7 @@ fn closed() -> Agent {
 }
 
 fn command(target: &Agent, flags: &str) -> Command {
-    let mut command = Command::new(binary());
+    let mut command = clean_command(binary());
     command.arg("import").args(flags.split(' ')).current_dir(target.dir());
     command.env("CONSUL_HTTP_ADDR", target.http.to_string()).env("CONSUL_HTTP_TOKEN", "root");
     command
@@ -223,7 +224,7 @@ fn config_migrate_lists_errors_and_differences_in_the_order_of_their_lines() {
     let text =
         "raft_protocol = 3\ndatacentre = \"a\"\ndata_dir = \"/nowhere\"\nbind_addr = \"127.0.0.1\"";
     fs::write(dir.join("a.hcl"), text).unwrap();
-    let output = Command::new(binary())
+    let output = clean_command(binary())
         .args(["config", "migrate", "a.hcl"])
         .current_dir(&dir)
         .output()

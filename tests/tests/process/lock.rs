@@ -1,9 +1,10 @@
 //! Tests of `tribune lock`, `tribune elect` and `tribune exec`.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 
 use tribune_tests::agent::{Agent, binary, eventually, signal};
+use tribune_tests::child::clean_command;
 
 /// A command that is killed when the value is dropped.
 struct Background {
@@ -13,7 +14,7 @@ struct Background {
 
 impl Background {
     fn start(agent: &Agent, args: &[&str]) -> Self {
-        let mut command = Command::new(binary());
+        let mut command = clean_command(binary());
         command.args(args).env("CONSUL_HTTP_ADDR", agent.http.to_string());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         Self { lines: BufReader::new(child.stdout.take().unwrap()).lines(), child }

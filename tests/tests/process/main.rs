@@ -22,6 +22,7 @@ mod flags;
 mod frameworks;
 mod frozen;
 mod functions;
+mod harness;
 mod healing;
 mod http_edge;
 mod identity;

@@ -1,10 +1,11 @@
 //! The standard output of agents and commands.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Running;
 
 #[test]
@@ -37,7 +38,7 @@ fn control_characters_in_names_reach_no_terminal() {
 fn an_output_that_is_not_read_stops_nothing() {
     let agent = Agent::prepare(&["-dev"]);
     let mut running =
-        Running::start(Command::new(&agent.binary).args(&agent.arguments).stdout(Stdio::piped()));
+        Running::start(clean_command(&agent.binary).args(&agent.arguments).stdout(Stdio::piped()));
     let put = |path, body: &str| {
         agent.try_call("PUT", path, body.as_bytes()).is_ok_and(|it| it.status == 200)
     };

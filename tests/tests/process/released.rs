@@ -8,11 +8,11 @@ mod record;
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use regex::bytes::Regex;
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually, root};
+use tribune_tests::child::clean_command;
 
 #[test]
 fn the_data_directory_of_format_0_is_converted() {
@@ -156,7 +156,7 @@ fn unpack(name: &str) -> Agent {
 }
 
 fn tar(server: &Agent, operation: &str, name: &str, files: &[&str]) {
-    let mut tar = Command::new("tar");
+    let mut tar = clean_command("tar");
     tar.args(["--sparse", "--hole-detection=raw", "--owner=0", "--group=0", "--exclude=*.tmp"]);
     tar.arg(operation).arg(archive(name)).args(files);
     assert!(tar.current_dir(server.dir()).status().unwrap().success());

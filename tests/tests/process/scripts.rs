@@ -1,12 +1,11 @@
 //! The tests that are written in Python, because the stand-in for AWS and the client of gRPC are.
 
-use std::process::Command;
-
 use tribune_tests::agent::{binary, root};
+use tribune_tests::child::clean_command;
 
 /// Runs a script below `tests` in a network that has only loopback. `packages` is a folder in `target`.
 fn run(script: &str, packages: &str) {
-    let output = Command::new("unshare")
+    let output = clean_command("unshare")
         .args(["--net", "--mount", "python3", "-Bu"])
         .arg(root().join("tests").join(script))
         .env("TRIBUNE_BINARY", binary())

@@ -1,11 +1,11 @@
 //! Servers that have stalled or were cut off, and whose knowledge of each other is out of date.
 
 use std::fs;
-use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
 use tribune_tests::agent::{Agent, Place, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::cluster::Cluster;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
@@ -95,7 +95,7 @@ fn a_server_catches_up_after_the_others_have_exchanged_their_addresses_without_i
 
 /// Changes the routing rules of the network namespace of `place`.
 fn rule(place: &Place, change: &str) {
-    let mut ip = Command::new("ip");
+    let mut ip = clean_command("ip");
     ip.args(place.namespace.iter().flat_map(|it| ["-n", it]));
     assert!(ip.arg("rule").args(change.split(' ')).status().unwrap().success());
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::{env, fs};
 
 use tribune_tests::agent::{Agent, Caller, binary, eventually, root};
+use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
@@ -245,7 +245,7 @@ fn record(mut server: Agent, binary: &Path) {
 
 fn tar(operation: &str, agent: &Agent) {
     let archive = root().join("tests/tests/process/testdata/oldest-data.tar.gz");
-    let mut tar = Command::new("tar");
+    let mut tar = clean_command("tar");
     tar.args(["--sparse", "--hole-detection=raw", operation]).arg(archive).arg("data");
     assert!(tar.current_dir(agent.dir()).status().unwrap().success());
 }

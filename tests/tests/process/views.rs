@@ -6,6 +6,7 @@ use std::{env, thread};
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question, rcode};
 use tribune_tests::secure::{self, Founder};
@@ -126,7 +127,7 @@ fn an_alias_leads_to_other_services_and_cache_control_limits_a_view() {
     eventually("the alias is followed", || resolve(&client, "www.service") == (0, 2));
     let cached = |header: &str| {
         let url = format!("http://{}/v1/health/service/db?cached", client.http);
-        let mut curl = std::process::Command::new("curl");
+        let mut curl = clean_command("curl");
         String::from_utf8(curl.args(["-si", "-H", header, &url]).output().unwrap().stdout).unwrap()
     };
     let is_hit = |header| cached(header).contains("X-Cache: HIT");

@@ -3,18 +3,19 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Running;
 
 #[test]
 fn a_handler_receives_every_change_of_a_key() {
     let agent = Agent::dev();
-    let mut child = Command::new(binary());
+    let mut child = clean_command(binary());
     child.args(["watch", "-type=key", "-key=colour", "cat"]).stdout(Stdio::piped());
     child.env("CONSUL_HTTP_ADDR", agent.http.to_string());
     let mut watch = Running::start(&mut child);
@@ -36,7 +37,7 @@ fn a_handler_receives_every_change_of_a_key() {
 #[test]
 fn a_handler_runs_again_after_the_agent_was_restarted() {
     let mut agent = Agent::durable();
-    let mut child = Command::new(binary());
+    let mut child = clean_command(binary());
     child.args(["watch", "-type=keyprefix", "-prefix=a/", "wc -c"]).stdout(Stdio::piped());
     child.env("CONSUL_HTTP_ADDR", agent.http.to_string()).stderr(Stdio::piped());
     let mut watch = Running::start(&mut child);
@@ -134,7 +135,7 @@ fn an_agent_refuses_to_start_with_an_invalid_watch() {
 #[test]
 fn an_interrupt_ends_a_watch_with_success() {
     let agent = Agent::dev();
-    let mut child = Command::new(binary());
+    let mut child = clean_command(binary());
     child.args(["watch", "-type=key", "-key=colour", "cat"]).stdout(Stdio::piped());
     let mut watch = Running::start(child.env("CONSUL_HTTP_ADDR", agent.http.to_string()));
     let mut lines = BufReader::new(watch.child.stdout.take().unwrap()).lines();

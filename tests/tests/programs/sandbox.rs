@@ -1,9 +1,9 @@
 //! Keeps the programs away from the network and the services of the machine.
 
-use std::process::Command;
 use std::{env, fs};
 
 use tribune_tests::agent::{binary, scratch};
+use tribune_tests::child::clean_command;
 
 use crate::site::Site;
 
@@ -15,7 +15,7 @@ pub(crate) fn run(name: &str, test: impl FnOnce(&Site)) {
         return test(&Site::start());
     }
     let dir = scratch();
-    let ended = Command::new("unshare")
+    let ended = clean_command("unshare")
         .args([
             "--user",
             "--map-root-user",

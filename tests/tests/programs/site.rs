@@ -7,6 +7,7 @@ use std::{env, thread};
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, Response, root, scratch};
+use tribune_tests::child::clean_command;
 use tribune_tests::dns;
 use tribune_tests::secure::Founder;
 
@@ -61,7 +62,7 @@ impl Site {
         let mut words = line.split(' ');
         let program = installed().join("bin").join(words.next().unwrap());
         assert!(program.exists(), "{} is missing: use tests/run-programs", program.display());
-        let mut command = Command::new(program);
+        let mut command = clean_command(program);
         command.args(words).current_dir(&self.dir).stdin(Stdio::null()).env_clear();
         command.env("PATH", "/usr/bin:/bin").env("HOME", &self.dir).env("TMPDIR", &self.dir);
         command.env("CHECKPOINT_DISABLE", "1");

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tribune_tests::agent::{root, scratch};
+use tribune_tests::child::clean_command;
 
 use crate::page::Page;
 
@@ -12,7 +12,7 @@ pub(crate) fn check_all() {
     let dir = scratch();
     let book = dir.join("book");
     let built =
-        Command::new("mdbook").args(["build", "--dest-dir"]).arg(&book).arg(root()).output();
+        clean_command("mdbook").args(["build", "--dest-dir"]).arg(&book).arg(root()).output();
     let built = built.expect("mdbook is installed");
     let log = String::from_utf8_lossy(&built.stderr);
     assert!(built.status.success() && !log.contains("WARN") && !log.contains("ERROR"), "{log}");

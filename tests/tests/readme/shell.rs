@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use tribune_tests::agent::{binary, root, scratch, simulator};
+use tribune_tests::child::clean_command;
 
 use crate::page::{Block, Page};
 
@@ -56,7 +57,7 @@ pub(crate) fn run(page: &Page) {
     let mut shell = isolated("timeout");
     shell.args(["300", "bash", "-c", &script]).env("PYTHONPATH", root().join("target/grpcio"));
     let ended = shell.current_dir(&dir).output().expect("`timeout` and `bash` are installed");
-    let mut logs = Command::new("sh");
+    let mut logs = clean_command("sh");
     let logs = logs.args(["-c", "tail -n 20 *.log data/*.log"]).current_dir(&dir).output().unwrap();
     let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
     let (out, err, logs) = (text(&ended.stdout), text(&ended.stderr), text(&logs.stdout));
@@ -82,7 +83,7 @@ fn checkout() -> PathBuf {
 /// ports. All child processes end with the command. Without the necessary privileges, the program runs in
 /// the network of the test, where the default ports must be unused.
 fn isolated(program: &str) -> Command {
-    if can_isolate() { unshared(program) } else { Command::new(program) }
+    if can_isolate() { unshared(program) } else { clean_command(program) }
 }
 
 pub(crate) fn can_isolate() -> bool {
@@ -93,7 +94,7 @@ fn unshared(program: &str) -> Command {
     let namespaces = ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"];
     // Ordinary users may lack `ip` in their path.
     let loopback = "PATH=$PATH:/usr/sbin ip link set lo up && exec \"$0\" \"$@\"";
-    let mut command = Command::new("unshare");
+    let mut command = clean_command("unshare");
     command.args(namespaces).args(["sh", "-c", loopback, program]);
     command
 }

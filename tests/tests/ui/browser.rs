@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::client::Client;
 use tribune_tests::ports::Ports;
 
@@ -31,7 +32,7 @@ impl Browser {
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let ports = Ports::reserve();
         let port = ports.list()[0];
-        let mut command = Command::new("chromedriver");
+        let mut command = clean_command("chromedriver");
         command.arg(format!("--port={port}")).stdout(Stdio::null()).stderr(Stdio::null());
         let driver = command.spawn().expect("`chromedriver` is installed");
         let timeout = Duration::from_secs(60);

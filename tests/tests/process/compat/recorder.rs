@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
 use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use std::time::Duration;
 use regex::{Captures, Regex};
 use serde_json::Value;
 use tribune_tests::agent::{self, Agent, Response, WAIT_MAX, eventually};
+use tribune_tests::child::clean_command;
 
 use super::normal::{self, Variables};
 use super::rule;
@@ -198,7 +198,8 @@ impl Recorder {
         let port = self.agents[&self.current].dns.port();
         let sections = "+noall +comments +answer +authority +additional";
         let all = format!("-r @127.0.0.1 -p {port} +noedns +timeout=60 {sections} {arguments}");
-        let output = Command::new("dig").args(all.split(' ')).output().expect("`dig` is installed");
+        let output =
+            clean_command("dig").args(all.split(' ')).output().expect("`dig` is installed");
         normal::dns(str::from_utf8(&output.stdout).unwrap())
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::{Running, Workplace};
 use tribune_tests::docker::{Docker, docker, output};
 use tribune_tests::ports::Ports;
@@ -96,13 +97,13 @@ fn check(
 #[cfg_attr(any(lacks = "haproxy", lacks = "root"), ignore = "needs haproxy and namespaces")]
 fn haproxy_in_a_namespace_loses_no_request() {
     let start = |place: &Workplace| {
-        let mut command = Command::new("unshare");
+        let mut command = clean_command("unshare");
         command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
         command.arg(binary()).current_dir(&place.dir);
         command
     };
     check(8, start, |it| {
-        _ = output(Command::new("pkill").args(["-P", &it.child.id().to_string()]));
+        _ = output(clean_command("pkill").args(["-P", &it.child.id().to_string()]));
     });
 }
 
@@ -117,10 +118,10 @@ fn haproxy_in_a_container_loses_no_request() {
     let start = |place: &Workplace| {
         let script = r#"mkdir -p "$0/bin"; cp -L "$1" "$0/bin/tribune"; cp -L /bin/sh "$(command -v haproxy)" "$0/bin"
             for it in "$0"/bin/*; do ldd "$it"; done | grep -o '/[^ ]*' | sort -u | xargs cp --parents -L -t "$0""#;
-        output(Command::new("sh").args(["-ec", script]).arg(&root).arg(binary()));
+        output(clean_command("sh").args(["-ec", script]).arg(&root).arg(binary()));
         fs::copy(place.dir.join("in"), root.join("in")).unwrap();
         engine.import(&root, &name, r#"ENTRYPOINT ["/bin/tribune"]"#);
-        let mut command = Command::new("docker");
+        let mut command = clean_command("docker");
         command.args(["run", "--network=host", "--name", &name, &name]);
         command
     };

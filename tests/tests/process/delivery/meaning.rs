@@ -1,10 +1,10 @@
 //! Settings and names mean what they mean in consul-template and envconsul, or are refused.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Command;
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Workplace;
 
 /// Settings, flags, and the variables that they give.
@@ -86,7 +86,7 @@ fn folders_the_log_and_a_dry_run_are_those_of_consul_template() {
     );
     let line = "umask 0; CONSUL_TEMPLATE_LOG_LEVEL=info \"$0\" template -once -config=settings";
     place
-        .start(Command::new("sh").args(["-c", line]).arg(binary()).current_dir(&place.dir))
+        .start(clean_command("sh").args(["-c", line]).arg(binary()).current_dir(&place.dir))
         .expect("new/out is installed");
     assert_eq!(place.dir.join("new").metadata().unwrap().mode() & 0o777, 0o755);
     assert_eq!(place.run("template -once -dry -config=settings", &[]), (Some(0), String::new()));

@@ -1,9 +1,9 @@
 //! The program that `tribune env` and `tribune template -exec` run.
 
 use std::fs;
-use std::process::Command;
 
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Workplace;
 
 /// Keeps a shell running, and lets it handle signals at once.
@@ -105,7 +105,7 @@ fn as_process_1_it_collects_orphans_and_passes_signals_and_the_exit_code() {
     let orphan = "sh -c 'sleep 0.1 & echo $! > orphan'; while [ -e /proc/$(cat orphan) ]; do sleep 0.05; done";
     let script =
         format!("trap 'exit 5' TERM; trap 'kill -TERM 1' HUP; {orphan}; kill -HUP 1; {IDLE}");
-    let mut command = Command::new("unshare");
+    let mut command = clean_command("unshare");
     command
         .args(["--pid", "--fork", "--kill-child", "--mount-proc"])
         .arg(binary())

@@ -1,11 +1,11 @@
 //! nginx behind a template.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::cluster::Cluster;
 use tribune_tests::delivery::Workplace;
 use tribune_tests::ports::Ports;
@@ -95,7 +95,7 @@ fn nginx_serves_all_requests_while_instances_the_leader_and_a_value_fail() {
     );
     for file in place.read("installed").split("\ndaemon").skip(1) {
         place.write("again.conf", format!("daemon{file}"));
-        let mut check = Command::new("nginx");
+        let mut check = clean_command("nginx");
         check.args("-t -q -e stderr -p . -c again.conf".split(' ')).current_dir(&place.dir);
         assert!(check.status().unwrap().success(), "{file}");
     }

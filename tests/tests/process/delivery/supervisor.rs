@@ -3,10 +3,11 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::delivery::{Running, Workplace};
 use tribune_tests::secure::Founder;
 
@@ -66,7 +67,7 @@ fn launch(
     } else {
         &["setsid", "sh", "-c", &line]
     };
-    let mut command = Command::new(words[0]);
+    let mut command = clean_command(words[0]);
     command.args(&words[1..]).current_dir(&place.dir).stdin(Stdio::piped()).env("SHELL", "/bin/sh");
     place.start(command.env("TRIBUNE", binary()).env("CONSUL_HTTP_ADDR", agent.http.to_string()))
 }
@@ -93,7 +94,7 @@ fn check(agent: &Agent, [command, form, stop]: [usize; 3], situation: [bool; 2])
     };
     let send = |name: &str| {
         assert!(
-            Command::new("kill")
+            clean_command("kill")
                 .args(["-s", name, place.read("id").trim()])
                 .status()
                 .unwrap()
@@ -290,7 +291,7 @@ fn a_job_whose_shell_is_killed_ends_before_its_lock_is_free() {
         let _first = place.spawn("lock job", &[line]);
         place.expect("events", "start ");
         assert!(
-            Command::new("kill")
+            clean_command("kill")
                 .args(["-s", signal, &place.read("id")])
                 .status()
                 .unwrap()

@@ -6,6 +6,7 @@ use std::process::{Child, Command};
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, binary, eventually, signal};
+use tribune_tests::child::clean_command;
 
 use super::{SHOP, closed, command, get, import, value};
 
@@ -157,7 +158,7 @@ fn hidden_rows_an_outage_and_a_crash_remove_nothing() {
     let path = format!("acl/policy/{}", policy["ID"].as_str().unwrap());
     put(&old, &path, &json!({ "Name": "bridge", "Rules": rules }));
     put(&old, "catalog/deregister", &json!({ "Node": "b" }));
-    let mut elect = Command::new(binary());
+    let mut elect = clean_command(binary());
     elect
         .args(["elect", "bridge", "--"])
         .arg(binary())

@@ -3,13 +3,13 @@
 #![allow(clippy::print_stdout)]
 
 use std::net::{SocketAddr, UdpSocket};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, WAIT_MAX, binary, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::dns::{answer_count, question};
 
 use super::bridge::{Follower, healthy, put};
@@ -56,7 +56,7 @@ pub(super) fn servers() -> [Agent; 2] {
 }
 
 fn bridge([old, new]: &[Agent; 2], name: &str) -> Follower {
-    let mut command = Command::new(binary());
+    let mut command = clean_command(binary());
     command.args(["elect", "bridge", "--"]).arg(binary());
     command.args(["import", "-follow", "-only=services", "-write-to-consul"]);
     command.args([format!("-consul={}", old.http), format!("-source-token={}", SHOP[1])]);

@@ -2,10 +2,10 @@
 //! Consul 1.8.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::Agent;
+use tribune_tests::child::clean_command;
 
 use super::{get, import, value};
 
@@ -49,7 +49,7 @@ fn save(target: &Agent, records: &[(u8, Value)]) {
     fs::write(target.dir().join("state.bin"), state).unwrap();
     let script = "sha256sum state.bin > SHA256SUMS && tar czf new.snap state.bin SHA256SUMS";
     assert!(
-        Command::new("sh")
+        clean_command("sh")
             .args(["-c", script])
             .current_dir(target.dir())
             .status()

@@ -1,10 +1,10 @@
 //! The bridge changes only what it wrote. The source is a real Consul, and both sides have access control.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 
 use super::bridge::{Follower, follow, healthy, put, register, shows};
@@ -113,7 +113,7 @@ fn keys_follow_a_restored_snapshot() {
     }
     let file = old.dir().join("old.snap");
     let snapshot = |verb| {
-        let mut command = Command::new(&old.binary);
+        let mut command = clean_command(&old.binary);
         command.args(["snapshot", verb, &format!("-http-addr={}", old.http)]).arg(&file);
         assert!(command.output().unwrap().status.success());
     };

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, mem, thread};
 
-use tribune_tests::agent::{Agent, WAIT_MAX, eventually, parse, root};
+use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually, parse, root};
 use tribune_tests::child::clean_command;
 use tribune_tests::secure::secret;
 
@@ -38,6 +38,7 @@ fn main() {
             let flags =
                 [&format!("-join-token={}", token.trim()), &*format!("-retry-join={}", leader.lan)];
             let mut agent = start(name, &[&flags, role].concat(), is_counted);
+            agent.add_argument(FULL_SEGMENTS);
             agent.token.clone_from(&leader.token);
             agent.wait_until_ready();
             agent

@@ -191,13 +191,20 @@ impl Agent {
         let child = self
             .place
             .command(&self.binary, &self.limits)
-            .args(&self.arguments)
+            .args(&self.arguments[..1])
+            .args(self.has_small_segments().then_some(SMALL_SEGMENTS))
+            .args(&self.arguments[1..])
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the file handle can be cloned"))
             .stderr(log)
             .spawn()
             .expect("the binary was just built");
         self.child = Some(child);
+    }
+
+    /// Consul and earlier releases keep their defaults.
+    fn has_small_segments(&self) -> bool {
+        self.binary == binary() && self.arguments.iter().any(|it| it == "-server")
     }
 
     /// Waits until the agent accepts writes.
@@ -606,6 +613,12 @@ fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
         rest = after.get(len + 2..)?;
     }
 }
+
+/// A server writes two segments at its start, and large ones would delay the flushes of all other tests.
+const SMALL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 2 } }";
+
+/// The argument that gives a server the log segments of production.
+pub const FULL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 64 } }";
 
 /// The timeout for all operations. It is long, because test machines can be slow.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);

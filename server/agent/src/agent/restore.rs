@@ -123,7 +123,7 @@ fn open_log(
     let covered = meta.as_ref().map_or(0, |it| it.last.index.0);
     // Raft compares the last entry of the snapshot with the log. Only followers that lag need earlier ones.
     let needed = Index(covered.saturating_sub(config.raft.trailing_logs));
-    let options = Options { needed, covered: Index(covered), ..Options::default() };
+    let options = Options { needed, covered: Index(covered), segment_len: config.segment_len };
     let (wal, recovered) =
         MappedWal::open(&dir.join(LOG), options, events).map_err(|it| in_dir(&it))?;
     if covered + 1 < recovered.first.0 {

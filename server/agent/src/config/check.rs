@@ -126,6 +126,7 @@ impl Checker<'_> {
             },
             raft: self.raft(),
             max_format: self.max_format(server),
+            segment_len: self.segment_len(),
             autopilot: self.autopilot(),
             kv_history: self.kv_history(),
             gossip_lan: self.gossip("gossip_lan"),

@@ -138,7 +138,11 @@ const NEEDS: [(&str, &str); 3] = [
 ];
 
 /// Keys that have an effect, but need attention in a move from Consul.
-const DIFFERENCES: [(&str, &str); 4] = [
+const DIFFERENCES: [(&str, &str); 5] = [
+    (
+        "raft_logstore",
+        "has no effect except for wal.segment_size_mb: Tribune has its own write-ahead log",
+    ),
     (
         "data_dir",
         "must be a new directory: Tribune cannot read Consul's files. `tribune import` copies the data",
@@ -160,7 +164,7 @@ const DIFFERENCES: [(&str, &str); 4] = [
 /// The beginnings of paths, and why such keys have no effect. The first match counts.
 const REASONS: &[(&str, &str)] = &[
     ("protocol raft_protocol", "agents negotiate the versions of their protocols"),
-    ("raft_boltdb raft_logstore", "Tribune has its own write-ahead log, which needs no tuning"),
+    ("raft_boltdb", "Tribune has its own write-ahead log"),
     ("server_rejoin_age_max", "a server that was away for long cannot disturb the cluster"),
     ("advertise_reconnect_timeout", "reconnect_timeout applies to all members"),
     ("performance.leave_drain_time", "other agents retry their requests at another server"),

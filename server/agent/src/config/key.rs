@@ -205,7 +205,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("raft_trailing_logs", Int),
     honoured("max_format", Uint),
     unneeded("raft_boltdb", Raw),
-    unneeded("raft_logstore", Raw),
+    honoured("raft_logstore", Raw),
     honoured("backup.directory", Text),
     honoured("backup.interval", Duration),
     honoured("backup.retain", Uint),

@@ -94,6 +94,11 @@ impl Settings {
         Some(*int)
     }
 
+    pub(crate) fn raw(&self, path: &str) -> Option<&Value> {
+        let Setting::Raw(value) = self.setting(path)? else { panic!("{path} has a fixed type") };
+        Some(value)
+    }
+
     pub(crate) fn float(&self, path: &str) -> Option<f64> {
         let Setting::Float(float) = self.setting(path)? else { panic!("{path} is not a number") };
         Some(*float)

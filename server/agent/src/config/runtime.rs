@@ -90,6 +90,8 @@ pub struct Config {
     pub raft: Raft,
     /// The newest format that a server announces and opens.
     pub(crate) max_format: Format,
+    /// The length of new segments of the log, in bytes.
+    pub(crate) segment_len: u64,
     /// Settings for replicating keys from another datacenter, if configured.
     pub kv_replication: Option<KvReplication>,
     /// The rules for the history of keys. `None` keeps those of the cluster.

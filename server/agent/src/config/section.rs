@@ -6,12 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
+use tribune_base::hcl::one_block;
 use tribune_base::secret::Secret;
 use tribune_cloud::join::Provider;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::http::Timeouts;
 use tribune_io::rpc::GossipNetworks;
+use tribune_io::wal;
 use tribune_state::Format;
 use tribune_state::history::HEALTH_MAX;
 
@@ -91,6 +93,22 @@ impl Checker<'_> {
             snapshot_interval: if interval.is_zero() { Duration::from_secs(30) } else { interval },
             trailing_logs: positive("raft_trailing_logs", 10_240),
         }
+    }
+
+    /// An invalid size is no error, because earlier releases accepted any content of this block.
+    pub(crate) fn segment_len(&mut self) -> u64 {
+        let default = wal::Options::default().segment_len;
+        let block = self.settings.raw("raft_logstore").map(|it| one_block(it["wal"].clone()));
+        let Some(size) = block.as_ref().and_then(|it| it.get("segment_size_mb")) else {
+            return default;
+        };
+        if let Some(mib @ 1..=1024) = size.as_u64() {
+            return mib << 20;
+        }
+        self.warn(format!(
+            "raft_logstore.wal.segment_size_mb is ignored: {size} is no number from 1 to 1024"
+        ));
+        default
     }
 
     /// Returns the cap on the format, which only servers have.

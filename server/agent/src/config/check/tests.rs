@@ -197,6 +197,22 @@ fn every_problem_is_reported_at_once_with_its_origin() {
 }
 
 #[test]
+fn an_invalid_size_of_segments_gives_a_warning_and_the_default() {
+    for (block, mib, warns) in [
+        ("{ wal { segment_size_mb = 4 } }", 4, false),
+        ("= { wal = { segment_size_mb = 1024 } }", 1024, false),
+        (r#"{ backend = "wal" }"#, 64, false),
+        ("= 7", 64, false),
+        ("{ wal { segment_size_mb = 0 } }", 64, true),
+        (r#"{ wal { segment_size_mb = "big" } }"#, 64, true),
+    ] {
+        let config = build(&["data_dir = \"/a\"", &format!("raft_logstore {block}")]).unwrap();
+        let has_warned = config.warnings.iter().any(|it| it.contains("segment_size_mb"));
+        assert_eq!((config.segment_len >> 20, has_warned), (mib, warns), "{block}");
+    }
+}
+
+#[test]
 fn a_key_without_an_effect_says_why() {
     let text = "raft_protocol = 3\nraft_trailing_logs = 1\nlog_rotate_bytes = 1\ndata_dir = \"/b\"";
     let keys = build(&["data_dir = \"/a\"", text]).unwrap().keys;

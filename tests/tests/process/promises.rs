@@ -88,28 +88,37 @@ fn make_patient(agent: &mut Agent) {
     agent.add_argument("-hcl=performance { raft_multiplier = 3 }");
 }
 
-/// Checks that a read after a write sees it. The promise ends where a server lags, or a lookup has waited too long.
+/// Checks that the read of each numbered round sees its write. The promise ends where a server lags, or a lookup has
+/// waited too long, so the rounds go on until ten of them were quick.
 #[track_caller]
-fn assert_seen(write: impl FnOnce() -> Response, is_seen: impl FnOnce() -> bool) {
-    let began = Instant::now();
-    assert_eq!(write().status, 200);
-    assert!(is_seen() || Duration::from_millis(500) <= began.elapsed(), "the read lacks the write");
+fn assert_seen(write: impl Fn(u16) -> Response, is_seen: impl Fn(u16) -> bool) {
+    let (mut round, mut quick) = (0, 0);
+    eventually("ten rounds were quick enough to count", || {
+        round += 1;
+        let began = Instant::now();
+        assert_eq!(write(round).status, 200);
+        let is_seen = is_seen(round);
+        if began.elapsed() < Duration::from_millis(500) {
+            assert!(is_seen, "the read lacks the write of round {round}");
+            quick += 1;
+        }
+        quick == 10
+    });
 }
 
 fn a_program_sees_its_own_writes(mode: Mode) {
     let all = Datacenter::start(mode);
     let (client, question) = (&all.client, dns::question("web.service.consul"));
-    let follower = &all.servers[all.server_of_client()];
-    for n in 1..=10 {
-        for agent in [client, follower] {
-            let value = format!("{n} at {}", agent.http);
-            let is_seen = || agent.get("/v1/kv/k?stale&raw").text() == value;
-            assert_seen(|| agent.put("/v1/kv/k", &value), is_seen);
-        }
-        let node = json!({ "Node": format!("x{n}"), "Address": format!("10.0.0.{n}"), "Service": { "Service": "web" } });
-        let is_seen = || dns::answer_count(&client.dns_tcp(&question)) == n;
-        assert_seen(|| client.put("/v1/catalog/register", node.to_string()), is_seen);
+    for agent in [client, &all.servers[all.server_of_client()]] {
+        let value = |n| format!("{n} at {}", agent.http);
+        let is_seen = |n| agent.get("/v1/kv/k?stale&raw").text() == value(n);
+        assert_seen(|n| agent.put("/v1/kv/k", value(n)), is_seen);
     }
+    let register = |n| {
+        let node = json!({ "Node": format!("x{n}"), "Address": format!("10.0.0.{n}"), "Service": { "Service": "web" } });
+        client.put("/v1/catalog/register", node.to_string())
+    };
+    assert_seen(register, |n| dns::answer_count(&client.dns_tcp(&question)) == n);
 }
 
 fn a_blocking_query_ends_within_its_wait_when_its_server_restarts(mode: Mode) {

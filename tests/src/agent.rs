@@ -48,7 +48,8 @@ pub struct Agent {
 /// The HTTP address of an agent, and the token for requests to it.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    http: SocketAddr,
+    /// The address for HTTP.
+    pub http: SocketAddr,
     token: Option<String>,
 }
 
@@ -449,6 +450,11 @@ impl Drop for Agent {
 }
 
 impl Caller {
+    /// Returns the line of a request that has the token, or nothing.
+    pub(crate) fn token_header(&self) -> String {
+        self.token.as_ref().map(|it| format!("X-Consul-Token: {it}\r\n")).unwrap_or_default()
+    }
+
     /// Sends a request on a new connection.
     ///
     /// # Errors
@@ -457,10 +463,9 @@ impl Caller {
     pub fn call(&self, method: &str, path: &str, body: &[u8]) -> io::Result<Response> {
         let mut stream = TcpStream::connect(self.http)?;
         stream.set_read_timeout(Some(WAIT_MAX))?;
-        let token = self.token.as_ref().map(|it| format!("X-Consul-Token: {it}\r\n"));
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{}Content-Length: {}\r\n\r\n",
-            token.unwrap_or_default(),
+            self.token_header(),
             body.len()
         );
         stream.write_all(&[head.as_bytes(), body].concat())?;

@@ -4,12 +4,13 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::agent::Response;
+use crate::agent::{Caller, Response};
 
 /// A client of one agent.
 #[derive(Debug)]
 pub struct Client {
     http: SocketAddr,
+    token_header: String,
     timeout: Duration,
     stream: Option<BufReader<TcpStream>>,
 }
@@ -26,7 +27,12 @@ pub enum Failure {
 impl Client {
     /// Creates a client with this timeout per request.
     pub const fn new(http: SocketAddr, timeout: Duration) -> Self {
-        Self { http, timeout, stream: None }
+        Self { http, token_header: String::new(), timeout, stream: None }
+    }
+
+    /// Like [`new`](Self::new), with the address and the token of `caller`.
+    pub fn of(caller: &Caller, timeout: Duration) -> Self {
+        Self { token_header: caller.token_header(), ..Self::new(caller.http, timeout) }
     }
 
     /// Sends a request and returns the response.
@@ -49,9 +55,10 @@ impl Client {
             Some(stream) => stream,
             None => self.connect().map_err(Failure::Unsent)?,
         };
-        let len = body.len();
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len}\r\n\r\n");
+        let (token, len) = (&self.token_header, body.len());
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{token}Content-Length: {len}\r\n\r\n"
+        );
         let sent = stream.get_mut().write_all(&[head.as_bytes(), body].concat());
         sent.map_err(Failure::Unanswered)?;
         self.stream = Some(stream);

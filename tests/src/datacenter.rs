@@ -104,6 +104,11 @@ impl Datacenter {
         client
     }
 
+    /// Returns the servers, and then the client agent.
+    pub fn agents(&self) -> impl Iterator<Item = &Agent> {
+        self.servers.iter().chain([&self.client])
+    }
+
     /// Returns the server at which the client agent has its views. No other agent may have views.
     pub fn server_of_client(&self) -> usize {
         let mut found = Vec::new();

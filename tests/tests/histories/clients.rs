@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use tribune_base::rng::Rng;
 use tribune_sim::linearize::Call;
-use tribune_tests::agent::Response;
+use tribune_tests::agent::{Caller, Response};
 use tribune_tests::client::{Client, Failure};
 
 use crate::Clock;
@@ -21,7 +21,7 @@ use crate::Clock;
 pub(crate) struct Record {
     /// The number of the client.
     pub(crate) client: u32,
-    /// The HTTP address of the server.
+    /// The HTTP address of the agent.
     pub(crate) http: SocketAddr,
     /// The key.
     pub(crate) key: String,
@@ -65,23 +65,23 @@ impl Workload {
         self.stopped.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until all servers accept writes, and returns how long that took.
+    /// Waits until all agents accept writes, and returns how long that took.
     ///
     /// # Errors
     ///
-    /// The first server that accepts no writes within `max`.
+    /// The position of the first agent that accepts no writes within `max`.
     pub(crate) fn wait_until_writable(
         &self,
-        addrs: &[SocketAddr],
+        agents: &[Caller],
         max: Duration,
     ) -> Result<Duration, usize> {
         let begun = Instant::now();
-        for (server, http) in addrs.iter().enumerate() {
-            let mut client = Client::new(*http, TIMEOUT);
+        for (position, agent) in agents.iter().enumerate() {
+            let mut client = Client::of(agent, TIMEOUT);
             let mut write = || client.call("PUT", "/v1/kv/settled", b"");
             while !write().is_ok_and(|it| it.status == 200) {
                 if max < begun.elapsed() {
-                    return Err(server);
+                    return Err(position);
                 }
                 thread::sleep(RETRY_PAUSE);
             }
@@ -89,15 +89,15 @@ impl Workload {
         Ok(begun.elapsed())
     }
 
-    /// Reads all keys at all servers, with consistent reads at the first one and default reads at the
+    /// Reads all keys at all agents, with consistent reads at the first one and default reads at the
     /// others.
-    pub(crate) fn read_all_keys(&self, addrs: &[SocketAddr], records: &[Record]) -> Vec<Record> {
+    pub(crate) fn read_all_keys(&self, agents: &[Caller], records: &[Record]) -> Vec<Record> {
         let keys: BTreeSet<&String> = records.iter().map(|it| &it.key).collect();
         let mut reads = Vec::new();
-        for (server, http) in (0..).zip(addrs) {
-            let mut client = RecordingClient::new(FINAL_READER_ID + server, *http, self);
+        for (position, agent) in (0..).zip(agents) {
+            let mut client = RecordingClient::new(FINAL_READER_ID + position, agent, self);
             for key in &keys {
-                let mode = if server == 0 { "?consistent" } else { "" };
+                let mode = if position == 0 { "?consistent" } else { "" };
                 client.read(key, mode);
             }
             reads.extend(client.records);
@@ -107,8 +107,8 @@ impl Workload {
 }
 
 /// Runs one client until the history ends.
-pub(crate) fn run(id: u32, http: SocketAddr, workload: &Workload) -> Vec<Record> {
-    let mut client = RecordingClient::new(id, http, workload);
+pub(crate) fn run(id: u32, agent: &Caller, workload: &Workload) -> Vec<Record> {
+    let mut client = RecordingClient::new(id, agent, workload);
     // The time limit applies if the history panics before it stops the clients.
     while !workload.stopped.load(Ordering::SeqCst)
         && workload.clock.now() < Duration::from_secs(120)
@@ -132,12 +132,12 @@ struct RecordingClient<'a> {
 }
 
 impl<'a> RecordingClient<'a> {
-    fn new(id: u32, http: SocketAddr, workload: &'a Workload) -> Self {
+    fn new(id: u32, agent: &Caller, workload: &'a Workload) -> Self {
         Self {
             id,
             workload,
-            http,
-            client: Client::new(http, TIMEOUT),
+            http: agent.http,
+            client: Client::of(agent, TIMEOUT),
             rng: Rng::stream(workload.seed, &format!("client {id}")),
             last_seen: BTreeMap::new(),
             records: Vec::new(),

@@ -1,5 +1,5 @@
-//! Tests of linearizability: clients use a real cluster while faults occur. For each key, the recorded
-//! results must be those of a single register. `locks` has the histories of a lock.
+//! Tests of linearizability: clients use three servers and a client agent while faults occur. For each key, the
+//! recorded results must be those of a single register. `locks` has the histories of a lock.
 //!
 //! The seed determines the operations and the faults. Their exact timing depends on the machine, so that a
 //! seed does not reproduce a run exactly. `TRIBUNE_HISTORIES` sets the number of histories, and
@@ -18,29 +18,34 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tribune_tests::cluster::Cluster;
+use tribune_tests::agent::Agent;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::in_both_modes;
 use tribune_tests::network::Network;
 
 use crate::clients::Workload;
 use crate::nemesis::Plan;
 
-#[test]
-fn operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused() {
-    check_histories(1, None);
+in_both_modes!(
+    operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused,
+    #[cfg_attr(lacks = "root", ignore = "needs root and ip, for partitions")]
+    operations_on_a_key_are_linearizable_during_faults_with_partitions,
+);
+
+fn operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused(mode: Mode) {
+    check_histories(mode, 1, None);
 }
 
-#[test]
-#[cfg_attr(lacks = "root", ignore = "needs root and ip, for partitions")]
-fn operations_on_a_key_are_linearizable_during_faults_with_partitions() {
-    check_histories(2, Some(&Network::create(SERVERS)));
+fn operations_on_a_key_are_linearizable_during_faults_with_partitions(mode: Mode) {
+    check_histories(mode, 2, Some(&Network::create(AGENTS)));
 }
 
-fn check_histories(count: u64, network: Option<&Network>) {
+fn check_histories(mode: Mode, count: u64, network: Option<&Network>) {
     let count = number("TRIBUNE_HISTORIES").unwrap_or(count);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
     let mut failed = Vec::new();
     for seed in first..first + count {
-        let violations = run(seed, network);
+        let violations = run(mode, seed, network);
         if !violations.is_empty() {
             failed.push((seed, violations));
         }
@@ -50,30 +55,30 @@ fn check_histories(count: u64, network: Option<&Network>) {
 
 /// Runs one history and returns its violations.
 #[allow(clippy::print_stdout, reason = "the test prints the results of each history")]
-fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
-    let mut cluster = start_cluster(network);
+fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
+    let mut all = start(mode, network);
     let plan = Plan::new(seed, network.is_some());
     let workload = Workload::new(seed);
-    let addrs = cluster.http_addrs();
+    let agents: Vec<_> = all.agents().map(Agent::caller).collect();
     let (mut records, recovered) = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|id| {
-                let (workload, http) = (&workload, addrs[id as usize % addrs.len()]);
-                scope.spawn(move || clients::run(id, http, workload))
+                let (workload, agent) = (&workload, &agents[id as usize % agents.len()]);
+                scope.spawn(move || clients::run(id, agent, workload))
             })
             .collect();
-        plan.run(&mut cluster, network);
-        let recovered = workload.wait_until_writable(&addrs, LIVENESS_MAX);
+        plan.run(&mut all, network);
+        let recovered = workload.wait_until_writable(&agents, LIVENESS_MAX);
         workload.stop();
         let records: Vec<_> = clients.into_iter().flat_map(|it| it.join().unwrap()).collect();
         (records, recovered)
     });
-    records.extend(workload.read_all_keys(&addrs, &records));
+    records.extend(workload.read_all_keys(&agents, &records));
     let mut violations = judge::check(&records);
-    if let Err(server) = recovered {
-        violations.push(format!("n{} accepts no writes after the last fault", server + 1));
+    if let Err(agent) = recovered {
+        violations.push(format!("{} accepts no writes after the last fault", NAMES[agent]));
     }
-    violations.extend(stopped_servers(&mut cluster));
+    violations.extend(stopped_agents(&mut all));
     println!(
         "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
         judge::Figures::of(&records),
@@ -83,8 +88,11 @@ fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
     );
     if !violations.is_empty() {
         save(
-            &format!("history-{seed}{}", if network.is_some() { "-partitions" } else { "" }),
-            &cluster,
+            &format!(
+                "history-{mode:?}-{seed}{}",
+                if network.is_some() { "-partitions" } else { "" }
+            ),
+            &all,
             records.iter().map(ToString::to_string),
             &violations,
         );
@@ -97,28 +105,28 @@ fn number(name: &str) -> Option<u64> {
     env::var(name).ok().map(|it| it.parse().expect(name))
 }
 
-fn start_cluster(network: Option<&Network>) -> Cluster {
+fn start(mode: Mode, network: Option<&Network>) -> Datacenter {
     match network {
-        Some(network) => Cluster::start_at(&network.places),
-        None => Cluster::start(SERVERS.into()),
+        Some(network) => Datacenter::start_at(mode, &network.places, |_| {}),
+        None => Datacenter::start(mode),
     }
 }
 
-/// A violation for each server that has stopped by itself.
-fn stopped_servers(cluster: &mut Cluster) -> Vec<String> {
-    let servers = cluster.servers.iter_mut().zip(1..);
-    servers.filter_map(|(it, n)| Some(format!("n{n} stopped with {}", it.ended()?))).collect()
+/// A violation for each agent that has stopped by itself.
+fn stopped_agents(all: &mut Datacenter) -> Vec<String> {
+    let agents = all.cluster.servers.iter_mut().chain([&mut all.client]).zip(NAMES);
+    agents.filter_map(|(it, name)| Some(format!("{name} stopped with {}", it.ended()?))).collect()
 }
 
-/// Stores the history, its violations and the logs of the servers.
-fn save(name: &str, cluster: &Cluster, lines: impl Iterator<Item = String>, violations: &[String]) {
+/// Stores the history, its violations and the logs of the agents.
+fn save(name: &str, all: &Datacenter, lines: impl Iterator<Item = String>, violations: &[String]) {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::create_dir_all(&dir).unwrap();
     let lines: Vec<_> = lines.collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();
     fs::write(dir.join("violations"), violations.join("\n")).unwrap();
-    for (n, server) in cluster.servers.iter().enumerate() {
-        fs::write(dir.join(format!("n{}.log", n + 1)), server.log()).unwrap();
+    for (agent, name) in all.agents().zip(NAMES) {
+        fs::write(dir.join(format!("{name}.log")), agent.log()).unwrap();
     }
 }
 
@@ -132,11 +140,12 @@ impl Clock {
     }
 }
 
-const SERVERS: u8 = 3;
+const NAMES: [&str; 4] = ["n1", "n2", "n3", "c1"];
+const AGENTS: u8 = NAMES.len() as u8;
 
-/// The number of clients, three per server.
-const CLIENTS: u32 = 9;
+/// The number of clients, three per agent.
+const CLIENTS: u32 = 12;
 
-/// The time after the last fault within which all servers must accept writes. An election takes one or two
+/// The time after the last fault within which all agents must accept writes. An election takes one or two
 /// seconds, and the machine may be busy.
 const LIVENESS_MAX: Duration = Duration::from_secs(20);

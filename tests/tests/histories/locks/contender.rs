@@ -1,24 +1,23 @@
 //! A client that waits for the lock, works, and releases the lock or dies.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tribune_base::rng::Rng;
-use tribune_tests::agent::Response;
+use tribune_tests::agent::{Caller, Response};
 use tribune_tests::client::Client;
 
 use super::Turn;
 use crate::Clock;
 
-/// A client that changes its server after each failure. Its methods return `None` when its session has ended, or
+/// A client that changes its agent after each failure. Its methods return `None` when its session has ended, or
 /// the test.
 pub(super) struct Contender<'a> {
     id: usize,
     rng: Rng,
-    addrs: &'a [SocketAddr],
+    agents: &'a [Caller],
     clock: Clock,
     stop: &'a AtomicBool,
     failure_count: usize,
@@ -31,7 +30,7 @@ impl<'a> Contender<'a> {
     pub(super) fn new(
         id: usize,
         seed: u64,
-        addrs: &'a [SocketAddr],
+        agents: &'a [Caller],
         clock: Clock,
         stop: &'a AtomicBool,
     ) -> Self {
@@ -39,7 +38,7 @@ impl<'a> Contender<'a> {
         Self {
             id,
             rng,
-            addrs,
+            agents,
             clock,
             stop,
             failure_count: 0,
@@ -143,8 +142,8 @@ impl<'a> Contender<'a> {
     }
 
     fn client(&self) -> Client {
-        let server = self.id + self.turns.len() + self.failure_count;
-        Client::new(self.addrs[server % self.addrs.len()], TIMEOUT)
+        let agent = self.id + self.turns.len() + self.failure_count;
+        Client::of(&self.agents[agent % self.agents.len()], TIMEOUT)
     }
 }
 

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::child::{clean_command, reset_process};
+use crate::docker::Docker;
 use crate::ports::Ports;
 
 /// An agent process. Dropping it kills the process and deletes its directory.
@@ -27,6 +28,8 @@ pub struct Agent {
     pub arguments: Vec<String>,
     /// The options of `prlimit` for the next start.
     limits: Vec<String>,
+    /// The container in which the process runs, and its memory in bytes.
+    container: Option<(Docker, u64)>,
     /// Reserves the ports until the agent has stopped.
     _ports: Ports,
     /// Reserves the port for HTTPS, which is the first one. Commands use it.
@@ -144,6 +147,7 @@ impl Agent {
             binary: binary().to_owned(),
             arguments: all,
             limits: Vec::new(),
+            container: None,
             _ports: ports,
             https: None,
             token: None,
@@ -185,13 +189,20 @@ impl Agent {
         self.limits.push(format!("--data={bytes}"));
     }
 
+    /// Runs the next start in a container whose control group has `bytes` of memory.
+    pub fn use_container(&mut self, bytes: u64) {
+        self.container = Some((Docker::start(), bytes));
+    }
+
     /// Starts the process, also after it was killed. Does not wait until it is ready.
     pub fn spawn(&mut self) {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_path());
         let log = log.expect("the scratch directory is writable");
-        let child = self
-            .place
-            .command(&self.binary, &self.limits)
+        let mut command = match &self.container {
+            Some((engine, memory)) => engine.confine(&self.binary, *memory),
+            None => self.place.command(&self.binary, &self.limits),
+        };
+        let child = command
             .args(&self.arguments[..1])
             .args(self.has_small_segments().then_some(SMALL_SEGMENTS))
             .args(&self.arguments[1..])
@@ -249,8 +260,9 @@ impl Agent {
             .and_then(|it| it.try_wait().expect("the process is a child of this one"))
     }
 
-    /// Kills the process with SIGKILL.
+    /// Kills the process with SIGKILL, and removes its container.
     pub fn kill(&mut self) {
+        self.container = None;
         if let Some(mut child) = self.child.take() {
             child.kill().expect("the process is a child of this one");
             child.wait().expect("the process is a child of this one");
@@ -417,7 +429,10 @@ impl Agent {
 
     /// The id of the process.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the agent runs").id()
+        match &self.container {
+            Some((engine, _)) => engine.confined_pid(),
+            None => self.child.as_ref().expect("the agent runs").id(),
+        }
     }
 
     /// Returns the resident memory of the process in bytes, without the pages of the program's file.

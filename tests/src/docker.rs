@@ -1,8 +1,8 @@
 //! Containers on the machine's Docker engine. A test touches only those that it has created, and removes them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
 use crate::agent::scratch;
 use crate::child::clean_command;
@@ -54,6 +54,27 @@ impl Docker {
         let name = self.named(name);
         docker(&[&["run", "--detach", "--name", &name], options, &[&self.name], command].concat());
         name
+    }
+
+    /// Returns a command that runs a program of this machine in a container with `memory` bytes and no swap. It
+    /// shares the machine's network and temporary directory.
+    pub(crate) fn confine(&self, program: &Path, memory: u64) -> Command {
+        let mut command = clean_command("docker");
+        command.args(["run", "--rm", "--network=host", "--read-only", "--name", &self.name]);
+        command.args(["--memory", "--memory-swap"].map(|it| format!("{it}={memory}")));
+        let files =
+            [Path::new("/lib"), Path::new("/lib64"), program].into_iter().filter(|it| it.exists());
+        command.args(files.map(|it| format!("--volume={0}:{0}:ro", it.display())));
+        command.arg(format!("--volume={0}:{0}", env::temp_dir().display()));
+        command.arg(&self.name).arg(program);
+        command
+    }
+
+    /// The id of the process that [`confine`](Self::confine) has started.
+    pub(crate) fn confined_pid(&self) -> u32 {
+        docker(&["inspect", "--format={{.State.Pid}}", &self.name])
+            .parse()
+            .expect("the id is a number")
     }
 }
 

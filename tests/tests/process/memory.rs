@@ -14,7 +14,7 @@ use std::{env, fs, thread};
 
 use serde_json::{Value, json};
 use tribune_base::rng::Rng;
-use tribune_tests::agent::{Agent, WAIT_MAX, eventually};
+use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question};
 
@@ -26,8 +26,15 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 fn configure(agent: &mut Agent) {
+    configure_with(agent, Agent::limit_memory);
+}
+
+fn configure_with(agent: &mut Agent, limit_memory: fn(&mut Agent, u64)) {
     let is_server = agent.arguments.iter().any(|it| it == "-server");
-    agent.limit_memory(if is_server { 512 << 20 } else { 128 << 20 });
+    limit_memory(agent, if is_server { 512 << 20 } else { 128 << 20 });
+    if is_server && variable("TRIBUNE_FLOOD_SECONDS").is_some() {
+        agent.add_argument(FULL_SEGMENTS);
+    }
     agent.add_argument("-hcl=limits { http_max_conns_per_client = 0 }");
     agent.add_argument("-hcl=performance { raft_multiplier = 5 }");
     agent.add_argument("-ui");
@@ -228,17 +235,36 @@ fn used_mib(agent: &Agent, purpose: &str) -> u64 {
 
 #[test]
 fn no_flood_ends_an_agent_or_stops_small_requests() {
+    check_flood(Datacenter::start_with(Mode::Secure, |it| {
+        configure_flood(it, Agent::limit_memory)
+    }));
+}
+
+/// A control group also counts the cache of files and the buffers of sockets, and the heap has no fixed size.
+#[test]
+#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+fn no_flood_ends_an_agent_in_a_container_or_stops_small_requests() {
+    let all = Datacenter::start_with(Mode::Secure, |it| configure_flood(it, Agent::use_container));
+    assert!(
+        all.client.gauge("consul.memory.free_bytes") < f64::from(128 << 20),
+        "the limit is unknown"
+    );
+    check_flood(all);
+}
+
+fn configure_flood(agent: &mut Agent, limit_memory: fn(&mut Agent, u64)) {
+    configure_with(agent, limit_memory);
+    // A short flood fills only a small budget.
+    if variable("TRIBUNE_FLOOD_SECONDS").is_none() {
+        agent.add_argument("-hcl=limits { requests_max_size = 8000000 }");
+    }
+}
+
+fn check_flood(mut all: Datacenter) {
     let (seconds, seed) =
         (variable("TRIBUNE_FLOOD_SECONDS"), variable("TRIBUNE_FLOOD_SEED").unwrap_or(1));
     let (values, instances, clients) =
         if seconds.is_some() { (180, 250, 800) } else { (3, 20, 60) };
-    let mut all = Datacenter::start_with(Mode::Secure, |agent| {
-        configure(agent);
-        // An unoptimised binary fills only a small account in time.
-        if variable("TRIBUNE_FLOOD_SECONDS").is_none() {
-            agent.add_argument("-hcl=limits { requests_max_size = 8000000 }");
-        }
-    });
     let (leader, token) = (all.leader(), all.client.token.clone().unwrap());
     let session = prepare_probes([&all.servers[leader], &all.client], &token);
     fill(&all.servers[leader], values, instances);
@@ -284,7 +310,7 @@ fn no_flood_ends_an_agent_or_stops_small_requests() {
     });
 
     all.cluster.servers.iter_mut().chain([&mut all.client]).for_each(Agent::assert_runs);
-    let peaks: Vec<_> = all.servers.iter().chain([&all.client]).map(peak_mib).collect();
+    let peaks: Vec<_> = all.agents().map(peak_mib).collect();
     eprintln!(
         "seed {seed}: {statuses:?}, the slowest small request took {slowest:?}, peaks in MiB: {peaks:?}"
     );

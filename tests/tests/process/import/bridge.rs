@@ -111,11 +111,14 @@ fn a_machine_changes_sides_under_its_own_name_and_back() {
 
     let session = put(&old, "session/create", &json!({ "Name": "nightly" }));
     old.put(&format!("/v1/kv/job?acquire={}", session["ID"].as_str().unwrap()), "");
-    let status = import(&new, &format!("{flags} -status"), 0);
-    let words = status.split_whitespace().collect::<Vec<_>>().join(" ");
-    for want in ["m Consul failed 1 m Tribune alive 1 m-tribune", "both ways", "job old nightly"] {
-        assert!(words.contains(want), "{status}");
-    }
+    let mut status = String::new();
+    // Until the old side had noticed the failure, its `m` had a copy too, which the bridge deletes a moment later.
+    eventually("only the running agent has a copy", || {
+        let printed = import(&new, &format!("{flags} -status"), 0);
+        status = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        status.contains("m Consul failed 1 m Tribune alive 1 m-tribune")
+    });
+    assert!(status.contains("both ways") && status.contains("job old nightly"), "{status}");
 
     on_new.kill();
     on_old.spawn();

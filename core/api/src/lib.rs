@@ -82,6 +82,7 @@ pub mod plan;
 #[doc(hidden)]
 pub mod regexp;
 pub mod repeated;
+mod sort;
 pub mod v1;
 mod wan;
 pub mod wire;

@@ -4,6 +4,7 @@ use tribune_acl::{Access, Resource, Visibility};
 use tribune_local::container::Summary;
 use tribune_local::{LocalServices, ServiceHealth};
 
+use crate::sort;
 use crate::wire::json::{Json, object};
 
 /// A container with the services that the caller may see.
@@ -22,7 +23,7 @@ pub(super) fn list(local: &LocalServices, visibility: &Visibility, len_max: usiz
         let services = services.filter(|it| sees(&it.service.name)).map(Service).collect();
         containers.push(Container(summary, services));
     }
-    containers.sort_by_key(|it| it.0.name);
+    sort::by_key(&mut containers, |it| it.0.name);
     let error = local.engine_error().unwrap_or_default();
     let list = object! { "Enabled": is_enabled, "EngineError": error, "Containers": containers };
     Json::up_to(&list, len_max)

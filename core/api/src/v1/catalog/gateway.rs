@@ -8,6 +8,7 @@ use tribune_state::Reader;
 use tribune_state::mesh::{ConfigEntry, INGRESS_GATEWAY, TERMINATING_GATEWAY, WILDCARD};
 
 use crate::limits::{Exceeded, Limit};
+use crate::sort;
 use crate::v1::config::{document, links};
 use crate::wire::json::{Json, List};
 
@@ -25,7 +26,7 @@ pub(super) fn services(gateway: &str, rows: Reader<'_>, limit: Limit) -> Result<
             found.extend(names.iter().map(|service| (*service, *entry, listener, link)));
         }
     }
-    found.sort_by_key(|it| it.0);
+    sort::by_key(&mut found, |it| it.0);
     let found =
         found.iter().map(|(service, entry, listener, link)| row(service, entry, listener, link));
     Json::limited(&List(found), limit)

@@ -16,6 +16,7 @@ use tribune_state::mesh::{Command, ConfigEntry, Intention, SERVICE_INTENTIONS};
 use tribune_state::{self as state, Entry, Reader, Snapshot};
 
 use super::{document, kind};
+use crate::sort;
 use crate::v1::connect::{action, allows, invalid, validated};
 use crate::wire::error::Error;
 
@@ -45,7 +46,7 @@ fn view(rows: Reader<'_>, mut intentions: Vec<&Intention>) -> Option<ConfigEntry
     let written = stored.map(document).unwrap_or_default();
     let order: BTreeMap<_, _> =
         sources(&written).map(|it| fold(text(it, "Name"))).zip(0..).collect();
-    intentions.sort_by_cached_key(|it| {
+    sort::by_key(&mut intentions, |it| {
         (Reverse(it.precedence()), order.get(&fold(&it.source)).copied().unwrap_or(u32::MAX))
     });
     let source = |it: &&Intention| {

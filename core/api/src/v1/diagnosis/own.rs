@@ -8,6 +8,7 @@ use tribune_state::quota;
 use super::Severity::{Critical, Warning};
 use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report, bridge};
 use crate::memory::Purpose;
+use crate::sort;
 use crate::v1::agent::{Counter, Distribution, Measures, ProcessStats, ServerStats, Stats, Timer};
 
 impl Journal {
@@ -252,7 +253,7 @@ fn certificates(stats: &Stats, process: &ProcessStats) -> Vec<Finding> {
     let all = stats.lan_members.certificates.iter();
     let mut all: Vec<_> =
         all.filter(|it| stats.server.is_some() || *it.node == stats.node).collect();
-    all.sort_by_key(|it| it.end);
+    sort::by_key(&mut all, |it| it.end);
     let of_agents = all.iter().filter_map(|it| match it.is_renewed {
         true => finding(
             &it.node,

@@ -6,6 +6,7 @@ use super::flag::Flag;
 use super::split::share;
 use super::text::{self, FLAG_LEN};
 use super::value;
+use crate::sort;
 
 /// A change of a flag.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +64,7 @@ fn shares(document: &mut Value) -> Option<&mut [Value; 2]> {
         let default = flag.default?.0;
         let mut variants: [_; 2] = Vec::from_iter(flag.values).try_into().ok()?;
         // The percentage is that of `true`, or else of the variant that users do not have yet.
-        variants.sort_by_key(|(name, value)| (**value != true, *name == default));
+        sort::by_key(&mut variants, |(name, value)| (**value != true, *name == default));
         let shares = variants.map(|(name, _)| json!([name, if name == default { 100 } else { 0 }]));
         document["targeting"] = json!({ "fractional": shares });
     }

@@ -21,6 +21,7 @@ use super::frame::{Unhealthy, absent, frame};
 use super::{Place, list, no_such_page, question};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
+use crate::sort;
 use crate::v1::acl::Explanation;
 use crate::wire::error::Error;
 use crate::wire::parameter::decode;
@@ -164,7 +165,7 @@ fn objects<'a>(
     let mut found: Vec<_> =
         rows.filter(|it| filter.is_empty() || row::matches(it, &filter, cx)).collect();
     // Tokens have no name, so the newest come first.
-    found.sort_unstable_by_key(|it| (&it.name, Reverse(it.create), it.id));
+    sort::by_key(&mut found, |it| (&it.name, Reverse(it.create), it.id));
     let rows = list.on_page(found.iter()).map(|it| row::shown(it, &frame.links, cx)).collect();
     AclList { frame, kind, list, total: found.len(), rows }
 }

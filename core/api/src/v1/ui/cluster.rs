@@ -11,6 +11,7 @@ use super::frame::{Unhealthy, frame};
 use super::history::event;
 use super::{LeaderView, Place, question};
 use crate::evaluate::QueryContext;
+use crate::sort;
 use crate::v1::diagnosis::{Diagnosis, Severity};
 use crate::v1::operator::{self, SerfStatus, ServerHealth};
 
@@ -19,7 +20,7 @@ pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> 
     let newest = health.servers.iter().map(|it| it.server.last_index).max().unwrap_or_default();
     let mut servers: Vec<_> =
         health.servers.iter().map(|it| server(it, newest.0, place, diagnosis)).collect();
-    servers.sort_by_key(|it| it.name);
+    sort::by_key(&mut servers, |it| it.name);
     let members: Vec<_> = cx.snapshot.member_history().collect();
     let leaders: Vec<_> = view.snapshot.leaders().rev().collect();
     let shown = leaders.iter().take(HISTORY_MAX).enumerate();
@@ -101,7 +102,7 @@ pub(super) fn question(
 ) -> String {
     let mut others: Vec<_> = health.servers.iter().filter(|it| !it.server.leader).collect();
     others.retain(|it| action == Action::RemoveServer || it.healthy && it.server.voter);
-    others.sort_by_key(|it| (it.healthy, name(it)));
+    sort::by_key(&mut others, |it| (it.healthy, name(it)));
     let option = |it: &&ServerHealth| {
         let state = if it.healthy { "healthy" } else { "unhealthy" };
         (NodeId::from(it.server.id).to_string(), format!("{} ({state})", name(it)))

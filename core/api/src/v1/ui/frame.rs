@@ -11,6 +11,7 @@ use tribune_ui::{Counts, Event, Frame, Health, Links, Problem, Section};
 use super::Place;
 use super::datacenters::datacenter;
 use crate::evaluate::QueryContext;
+use crate::sort;
 
 /// The unhealthy instances and nodes of the catalog.
 #[derive(Debug)]
@@ -181,7 +182,7 @@ pub(super) fn problems<'a>(checks: impl Iterator<Item = (&'a str, &'a Check)>) -
         }
     }
     let mut problems: Vec<_> = problems.into_values().collect();
-    problems.sort_by_key(|it| Reverse((it.health, it.places.len())));
+    sort::by_key(&mut problems, |it| Reverse((it.health, it.places.len())));
     problems
 }
 

@@ -12,6 +12,7 @@ use tribune_ui::{Event, Health, Period};
 
 use super::frame::{check_health, health, reason};
 use crate::evaluate::QueryContext;
+use crate::sort;
 
 /// A check as a row.
 pub(super) fn check_row<'a>(check: &'a Check, cx: &QueryContext<'_>) -> CheckRow<'a> {
@@ -50,7 +51,7 @@ pub(super) fn events<'a>(
     });
     let mut events: Vec<_> =
         changes.iter().rev().map(|it| event(it)).chain(registrations).collect();
-    events.sort_by_key(|it| std::cmp::Reverse(it.at));
+    sort::by_key(&mut events, |it| std::cmp::Reverse(it.at));
     events.truncate(EVENTS_MAX);
     events
 }
@@ -99,7 +100,7 @@ fn periods<'a>(
     failing: impl Iterator<Item = &'a Check>,
 ) -> Vec<Period> {
     let mut changes = changes.to_vec();
-    changes.sort_by_key(|it| it.at);
+    sort::by_key(&mut changes, |it| it.at);
     // The health of each check before its first change.
     let mut checks: BTreeMap<(&str, &str), Health> = BTreeMap::new();
     for change in changes.iter().rev() {

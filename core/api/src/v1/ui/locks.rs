@@ -11,6 +11,7 @@ use tribune_ui::{List, Section};
 use super::frame::{Unhealthy, frame};
 use super::{LeaderView, Place};
 use crate::evaluate::QueryContext;
+use crate::sort;
 
 pub(super) fn render(
     place: Place,
@@ -29,7 +30,7 @@ pub(super) fn render(
         *is_found |= session.is_some();
         locks.extend(session.map(|it| (entry, it)));
     }
-    locks.sort_by_key(|it| it.0.key());
+    sort::by_key(&mut locks, |it| it.0.key());
     let rows = locks.iter().take(List::PAGE_LEN).filter_map(|(entry, session)| {
         let lock = entry.lock()?;
         Some(Lock {
@@ -45,7 +46,7 @@ pub(super) fn render(
     let held = |it: &Session| held.get(&it.id).copied().unwrap_or_default();
     let sessions = cx.snapshot.sessions().1.filter(|it| held(it).1 || matches(&filter, it, b""));
     let mut sessions: Vec<_> = sessions.collect();
-    sessions.sort_by_key(|it| it.create);
+    sort::by_key(&mut sessions, |it| it.create);
     let delay = |key| match view.snapshot.lock_availability(key) {
         Availability::Delayed(until) => view.clock.map(|now| until.since(now)),
         Availability::Free | Availability::Held(_) => None,

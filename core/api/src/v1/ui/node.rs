@@ -11,6 +11,7 @@ use super::frame::{Unhealthy, absent, agent, check_health, frame};
 use super::history::{check_row, events};
 use super::locks::holder;
 use crate::evaluate::QueryContext;
+use crate::sort;
 
 pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, String) {
     let unhealthy = Unhealthy::new(cx.snapshot);
@@ -27,7 +28,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
     let rows = |service: &str| {
         let checks = by_service.get(service).into_iter().flatten();
         let mut rows: Vec<_> = checks.map(|it| check_row(it, cx)).collect();
-        rows.sort_by_key(|it| Reverse(it.health));
+        sort::by_key(&mut rows, |it| Reverse(it.health));
         rows
     };
 
@@ -36,12 +37,14 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
         .iter()
         .map(|it| NodeService { name: &it.name, id: &it.id, port: it.port, checks: rows(&it.id) })
         .collect();
-    services.sort_by_key(|it| Reverse(it.checks.first().map_or(Health::Passing, |it| it.health)));
+    sort::by_key(&mut services, |it| {
+        Reverse(it.checks.first().map_or(Health::Passing, |it| it.health))
+    });
     let of_services = found.services.iter().flat_map(|it| cx.snapshot.service_history(&it.name));
     let of_services = of_services.filter(|it| it.node.eq_ignore_ascii_case(name));
     let mut changes: Vec<_> = of_services.chain(cx.snapshot.node_history(name)).collect();
     // Several services of the node can have one name.
-    changes.sort_by_key(|it| (it.at, &it.check, &it.service_id));
+    sort::by_key(&mut changes, |it| (it.at, &it.check, &it.service_id));
     changes.dedup();
 
     let worst = checks.iter().copied().map(check_health).max();

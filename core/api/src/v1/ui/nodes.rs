@@ -12,6 +12,7 @@ use super::frame::{Unhealthy, agent, check_health, frame, problems};
 use super::history::last_change;
 use crate::evaluate::QueryContext;
 use crate::filter::Rows;
+use crate::sort;
 
 pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String {
     let unhealthy = Unhealthy::new(cx.snapshot);
@@ -35,11 +36,11 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     }
     match list.order {
         Order::Name => {}
-        Order::Health => found.sort_by_cached_key(|(node, health)| {
+        Order::Health => sort::by_key(&mut found, |(node, health)| {
             Reverse((*health, *health == Health::Critical && agent(&node.name, cx).has_failed))
         }),
         Order::Size => {
-            found.sort_by_cached_key(|it| Reverse(cx.snapshot.node_checks(&it.0.name).1.len()));
+            sort::by_key(&mut found, |it| Reverse(cx.snapshot.node_checks(&it.0.name).1.len()));
         }
     }
     let shown = list.on_page(found.iter());

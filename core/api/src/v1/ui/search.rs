@@ -8,6 +8,7 @@ use super::folder::find;
 use super::frame::{Unhealthy, frame};
 use super::{Place, acl};
 use crate::evaluate::QueryContext;
+use crate::sort;
 
 /// `text` is in lower case.
 pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String {
@@ -47,7 +48,7 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
 /// The best names. Those that start with `text` come first.
 fn best<'a>(names: impl Iterator<Item = &'a str>, text: &str) -> impl Iterator<Item = &'a str> {
     let mut names: Vec<_> = names.collect();
-    names.sort_by_key(|it| !it.to_lowercase().starts_with(text));
+    sort::by_key(&mut names, |it| !it.to_lowercase().starts_with(text));
     names.into_iter().take(HITS_MAX)
 }
 

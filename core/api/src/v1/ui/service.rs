@@ -12,6 +12,7 @@ use super::Place;
 use super::frame::{Unhealthy, absent, frame, health};
 use super::history::{check_row, day, events};
 use crate::evaluate::QueryContext;
+use crate::sort;
 use crate::wire::parameter::decode;
 
 pub(super) fn render(
@@ -34,7 +35,7 @@ pub(super) fn render(
     instances.iter().for_each(|it| counts.add(status(it), 1));
     let history = changes(name, instances.iter().map(|it| &*it.node.name).collect(), cx);
     let versions = versions(&instances, status);
-    instances.sort_by_cached_key(|it| Reverse(status(it)));
+    sort::by_key(&mut instances, |it| Reverse(status(it)));
     let shown = list.on_page(instances.iter());
     let tags: BTreeSet<_> = instances.iter().flat_map(|it| &it.service.tags).collect();
     let is_common = |pair: &(&String, &String)| {
@@ -158,7 +159,7 @@ fn versions<'a>(
     }
     let mut versions: Vec<_> =
         versions.into_iter().map(|(name, (count, failing))| (name, count, failing)).collect();
-    versions.sort_by_key(|it| Reverse(it.1));
+    sort::by_key(&mut versions, |it| Reverse(it.1));
     versions
 }
 

@@ -14,6 +14,7 @@ use super::history::day;
 use super::service::changes;
 use crate::evaluate::QueryContext;
 use crate::filter::Rows;
+use crate::sort;
 
 /// A service that matches the filter.
 struct Found<'a> {
@@ -42,8 +43,8 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     // The services are sorted by name already, and the sort is stable.
     match list.order {
         Order::Name => {}
-        Order::Health => found.sort_by_key(|it| Reverse(it.instances.worst())),
-        Order::Size => found.sort_by_key(|it| Reverse(it.instances.total())),
+        Order::Health => sort::by_key(&mut found, |it| Reverse(it.instances.worst())),
+        Order::Size => sort::by_key(&mut found, |it| Reverse(it.instances.total())),
     }
     let shown = list.on_page(found.iter());
     tribune_ui::render(&Services {

@@ -14,6 +14,7 @@ use super::form::{Fields, no_such_form};
 use super::{Path, see_other, service};
 use crate::limits::{self, Exceeded, Limits};
 use crate::plan::Context;
+use crate::sort;
 use crate::wire::error::{Error, UNKNOWN_MEMBER};
 use crate::wire::http::{Method, OwnedRequest, Request, Response};
 
@@ -96,7 +97,7 @@ impl Submission {
 
     /// The response to the browser. After a failure, it has one line for each object.
     pub fn response(mut self) -> Response {
-        self.tasks.sort_by_cached_key(|it| (it.failure.is_none(), it.object.clone()));
+        sort::by_key(&mut self.tasks, |it| (it.failure.is_none(), it.object.clone()));
         let Some((status, _)) = self.tasks.first().and_then(|it| it.failure.as_ref()) else {
             return match self.acl.zip(self.tasks.first()) {
                 Some((outcome, task)) => outcome.response(&task.answer.0),

@@ -16,6 +16,7 @@ use tribune_ui::page::{AclKind, Field};
 
 use super::row::linked;
 use crate::evaluate::QueryContext;
+use crate::sort;
 use crate::v1::ui::form::Fields;
 use crate::wire::error::Error;
 use crate::wire::pretty;
@@ -222,7 +223,9 @@ impl Fields<'_> {
     fn select(&self, name: &'static str, label: &'static str, values: &[&str]) -> Field {
         let mut options: Vec<_> =
             values.iter().map(|it| (it.to_string(), it.to_string())).collect();
-        options.sort_by_key(|it| !it.0.eq_ignore_ascii_case(self.get(name).unwrap_or_default()));
+        sort::by_key(&mut options, |it| {
+            !it.0.eq_ignore_ascii_case(self.get(name).unwrap_or_default())
+        });
         Field::Select { name, label, options }
     }
 

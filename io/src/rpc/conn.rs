@@ -12,13 +12,13 @@ use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
-use tribune_base::cbor;
 use tribune_base::id_map::IdMap;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcError};
 
 use super::alarm::Alarm;
+use super::codec;
 use super::duplex::{Duplex, Progress};
 use super::frame;
 use super::handshake::{Policy, Remote, Session};
@@ -291,7 +291,7 @@ impl<N: Net> Conn<N> {
             } else if !self.pending.is_empty()
                 && sent_at + self.keepalive_max(may_probe) <= Instant::now()
             {
-                frame::put(&cbor::encode(&Frame::Keepalive), &mut duplex.outgoing);
+                codec::encode(&Frame::Keepalive).put(&mut duplex.outgoing);
                 sent_at = Instant::now();
             }
             if !duplex.outgoing.is_empty() {
@@ -347,7 +347,7 @@ impl<N: Net> Conn<N> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let len_max = remote.frame_len_max(&self.rpc.0.limits);
         while let Some(payload) = frame::take(incoming, len_max).map_err(invalid)? {
-            match cbor::decode(&payload) {
+            match codec::decode(&payload) {
                 Ok(Frame::Response { id, mut result }) => {
                     if let Ok(Reply::Response(response)) = &mut result {
                         is_long |= account.on_arrival(&mut response.body);

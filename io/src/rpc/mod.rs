@@ -62,6 +62,7 @@
 
 mod alarm;
 mod budget;
+mod codec;
 mod conn;
 mod duplex;
 mod handshake;

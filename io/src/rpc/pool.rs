@@ -13,6 +13,7 @@ use tribune_base::time::Duration;
 use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Reply, RpcError};
 use tribune_raft::ProbeResult;
 
+use super::codec;
 use super::conn::Conn;
 use super::frame::Payload;
 use super::probe::{self, Subject};
@@ -104,7 +105,7 @@ impl<N: Net> Pool<N> {
     fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {
         let rpc = self.rpc.clone();
         let (counts, limits) = (rpc.counts(), &rpc.0.limits);
-        let payload = Payload::of(frame);
+        let payload = codec::encode(frame);
         let len = payload.len();
         if limits.frame_len_max < len {
             error!(target: "rpc", peer = %to, len, "dropped an outgoing message that is too long");

@@ -12,13 +12,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
-use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
 use super::alarm::Alarm;
 use super::budget::{Budget, Reserved};
+use super::codec;
 use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError, Payload};
 use super::handshake::{Accepted, Remote, Session};
@@ -115,7 +115,7 @@ impl Responses {
     /// Sends the result of a call. If it exceeds a limit, the caller gets an error instead.
     pub fn send(&self, id: CallId, result: Result<Reply, RpcError>) {
         let is_delivery = matches!(result, Ok(Reply::Delivery(_)));
-        let mut payload = Payload::of(&Frame::Response { id, result });
+        let mut payload = codec::encode(&Frame::Response { id, result });
         let (waiting, cost) = (self.waiting.load(Ordering::Relaxed), memory::cost(payload.len()));
         // The agent asks for a lost delivery again. Other responses have waited for room, or cannot be refused.
         let share = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
@@ -134,7 +134,8 @@ impl Responses {
             None
         };
         if let Some(error) = error {
-            (payload, share) = (Payload::of(&Frame::Response { id, result: Err(error) }), Ok(None));
+            (payload, share) =
+                (codec::encode(&Frame::Response { id, result: Err(error) }), Ok(None));
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
@@ -320,7 +321,7 @@ impl Server {
                 let _ = written.send(());
             }
             if duplex.outgoing.is_empty() && timers.is_keepalive_due() {
-                frame::put(&cbor::encode(&Frame::Keepalive), &mut duplex.outgoing);
+                codec::encode(&Frame::Keepalive).put(&mut duplex.outgoing);
             }
             timers.on_outgoing(duplex.outgoing.is_empty());
             tokio::select! {
@@ -350,7 +351,7 @@ impl Server {
         let (peer, len_max) = (&remote.preamble, remote.frame_len_max(&self.rpc.0.limits));
         let mut frames = Vec::new();
         while let Some(payload) = frame::take(buffer, len_max)? {
-            match cbor::decode::<Frame>(&payload) {
+            match codec::decode(&payload) {
                 Ok(Frame::Keepalive) => {}
                 // Connections between datacenters carry only the WAN channel, and no others carry it.
                 Ok(frame)

@@ -26,6 +26,7 @@ mod shown;
 mod socket;
 mod statistics;
 mod systemd;
+mod task;
 mod watches;
 
 use std::fmt;
@@ -56,7 +57,7 @@ use tribune_io::http::Reloads;
 use tribune_io::net::Net as _;
 use tribune_io::rpc::{AgentNet, Port, Preamble, Rpc};
 use tribune_io::storage::{FileStorage, NoStorage};
-use tribune_io::wal::{MemoryWal, Wal};
+use tribune_io::wal::Wal;
 
 use crate::config::Config;
 use crate::log;
@@ -70,6 +71,7 @@ pub(crate) use reload::ConfigLoader;
 use reload::{LiveSettings, Reloader};
 use restore::Restored;
 use security::Credentials;
+use task::boxed;
 
 /// Runs an agent until a signal or a client stops it. `loader` reads the configuration for a reload.
 pub fn run(config: Config, loader: ConfigLoader) -> ExitCode {
@@ -115,20 +117,13 @@ impl Failed {
 fn start(config: Config, loader: ConfigLoader) -> Result<(), Failed> {
     let edge = runtime()?;
     match config.data_dir.clone() {
-        Some(dir) if !config.dev && !config.server => {
-            let (wal_events, events) = mpsc::unbounded_channel();
-            let found = restore::open_client(&dir, &config, MemoryWal::new(wal_events), events)?;
+        Some(dir) if !config.dev => {
+            let open = if config.server { restore::open } else { restore::open_client };
+            let found = open(&dir, &config)?;
             run_agent(config, loader, found, FileStorage::new(&dir), &edge)
         }
-        Some(dir) if !config.dev => {
-            let found = restore::open(&dir, &config)?;
-            let storage = FileStorage::new(&dir);
-            run_agent(config, loader, found, storage, &edge)
-        }
         _ => {
-            let (wal_events, events) = mpsc::unbounded_channel();
-            let wal = MemoryWal::new(wal_events);
-            let found = Restored::empty(&config, wal, events)?;
+            let found = Restored::empty(&config)?;
             run_agent(config, loader, found, NoStorage::default(), &edge)
         }
     }
@@ -151,10 +146,10 @@ fn runtime() -> Result<Runtime, Failed> {
         .map_err(|it| Failed::new("threads cannot be started", it))
 }
 
-fn run_agent<W: Wal + 'static, S: Storage>(
+fn run_agent<S: Storage>(
     config: Config,
     loader: ConfigLoader,
-    found: Restored<W>,
+    found: Restored,
     storage: S,
     edge: &Runtime,
 ) -> Result<(), Failed> {
@@ -277,11 +272,11 @@ struct Sockets {
 
 /// Starts the agent in a thread of its own, because a late heartbeat can cause an election.
 #[allow(clippy::type_complexity)] // The type occurs only here.
-fn spawn<W: Wal + 'static, S: Storage>(
+fn spawn<S: Storage>(
     config: &Config,
     files: OpenFiles,
     agent: impl FnOnce() -> Agent + Send + 'static,
-    parts: impl FnOnce(Sockets) -> Parts<W, S, Checks, AgentNet> + Send + 'static,
+    parts: impl FnOnce(Sockets) -> Parts<Box<dyn Wal>, S, Checks, AgentNet> + Send + 'static,
 ) -> Result<(thread::JoinHandle<()>, AgentHandle, oneshot::Receiver<Stopped>), Failed> {
     let (started, handle) = oneshot::channel();
     let (ended, stopped) = oneshot::channel();
@@ -437,22 +432,22 @@ fn spawn_tasks(
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for stored in pools.iter().filter_map(|it| it.stored.clone()) {
-        tasks.spawn(stored.keep_updated(agent.clone()));
+        tasks.spawn(boxed(stored.keep_updated(agent.clone())));
     }
-    tasks.spawn(Readiness::new(config, agent.clone()).report());
+    tasks.spawn(boxed(Readiness::new(config, agent.clone()).report()));
     if config.server {
-        tasks.spawn(policies::report(agent.clone()));
+        tasks.spawn(boxed(policies::report(agent.clone())));
     }
     if let Some(schedule) = &config.backup {
-        tasks.spawn(backups::run(schedule.clone(), agent.clone()));
+        tasks.spawn(boxed(backups::run(schedule.clone(), agent.clone())));
     }
-    tasks.spawn(metrics::run(agent.clone(), config.metrics_sinks.clone()));
-    tasks.spawn(diagnosis::run(agent.clone()));
+    tasks.spawn(boxed(metrics::run(agent.clone(), config.metrics_sinks.clone())));
+    tasks.spawn(boxed(diagnosis::run(agent.clone())));
     if let Some(files) = &config.auto_reload {
-        tasks.spawn(reload::on_change(files.clone(), reloads));
+        tasks.spawn(boxed(reload::on_change(files.clone(), reloads)));
     }
     if !config.disable_remote_exec {
-        tasks.spawn(remote_exec::serve(watches::api_client(config), agent.clone()));
+        tasks.spawn(boxed(remote_exec::serve(watches::api_client(config), agent.clone())));
     }
     tasks
 }

@@ -105,3 +105,18 @@ pub trait Wal: Send {
         false
     }
 }
+
+/// With this type, one compiled driver serves all kinds of log.
+impl Wal for Box<dyn Wal> {
+    fn submit(&mut self, batch: Batch) {
+        (**self).submit(batch);
+    }
+
+    fn forget(&mut self, through: Index) {
+        (**self).forget(through);
+    }
+
+    fn is_incomplete(&self) -> bool {
+        (**self).is_incomplete()
+    }
+}

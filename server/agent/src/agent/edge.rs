@@ -21,6 +21,7 @@ use tribune_io::protection::{AuditLog, Protection, RateLimiter};
 use tribune_io::tls::HttpsListener;
 
 use super::reload::LiveSettings;
+use super::task::boxed;
 use super::{Failed, settings, socket};
 use crate::client::own::OwnListener;
 use crate::config::{Config, Listen, UnixSocket};
@@ -162,12 +163,12 @@ async fn listen_http(
         Listen::Tcp(addr) => {
             let listener = TokioNet.listen(*addr).await;
             let listener = listener.map_err(|it| cannot_listen("HTTP", addr, "ports.http", &it))?;
-            tasks.spawn(http::listen(listener, api, stop));
+            tasks.spawn(boxed(http::listen(listener, api, stop)));
             info!(address = %addr, "Started HTTP server");
         }
         Listen::Unix(path) => {
             let listener = socket::bind(path, owner)?;
-            tasks.spawn(http::listen(listener, api, stop));
+            tasks.spawn(boxed(http::listen(listener, api, stop)));
             info!(address = %path.display(), "Started HTTP server");
         }
     }
@@ -187,11 +188,11 @@ async fn listen_https(
         let listener = listener.map_err(|it| cannot_listen("HTTPS", addr, "ports.https", &it))?;
         let listener =
             HttpsListener::new(listener, live.credentials.https(), config.tls.https_handshake_max);
-        tasks.spawn(http::listen(listener, Arc::clone(api), stop.clone()));
+        tasks.spawn(boxed(http::listen(listener, Arc::clone(api), stop.clone())));
         info!(address = %addr, "Started HTTPS server");
     }
     if config.http_listen.is_empty() {
-        tasks.spawn(http::listen(OwnListener::install(), Arc::clone(api), stop.clone()));
+        tasks.spawn(boxed(http::listen(OwnListener::install(), Arc::clone(api), stop.clone())));
     }
     Ok(())
 }
@@ -221,11 +222,11 @@ async fn listen_xds(
     for (listen, shown) in config.xds_listen.iter().zip(shown) {
         let (server, stop) = (Arc::clone(&server), stop.clone());
         match &listen.address {
-            Listen::Unix(path) => tasks.spawn(xds::listen(
+            Listen::Unix(path) => tasks.spawn(boxed(xds::listen(
                 socket::bind(path, &config.http.unix_socket)?,
                 server,
                 stop,
-            )),
+            ))),
             Listen::Tcp(addr) => {
                 let addr =
                     &with_ipv6(*addr, config.xds_listen.iter().filter_map(|it| tcp(&it.address)));
@@ -236,9 +237,9 @@ async fn listen_xds(
                     let (https, handshake_max) =
                         (live.credentials.https(), config.tls.https_handshake_max);
                     let listener = HttpsListener::new(listener, https, handshake_max).for_http2();
-                    tasks.spawn(xds::listen(listener, server, stop))
+                    tasks.spawn(boxed(xds::listen(listener, server, stop)))
                 } else {
-                    tasks.spawn(xds::listen(listener, server, stop))
+                    tasks.spawn(boxed(xds::listen(listener, server, stop)))
                 }
             }
         };

@@ -9,7 +9,7 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, NodeId};
 use tribune_io::lock::Lock;
 use tribune_io::storage::{FileStorage, SNAPSHOTS};
-use tribune_io::wal::{Event, MappedWal, MemoryWal, Options};
+use tribune_io::wal::{Event, MappedWal, MemoryWal, Options, Wal};
 use tribune_io::{format0, raft_log, snapshot};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_raft::{Payload, SnapshotMeta};
@@ -19,37 +19,36 @@ use super::{Failed, identity, recovery};
 use crate::config::Config;
 
 /// The restored state of an agent, and the log to append to.
-#[derive(Debug)]
-pub(super) struct Restored<W> {
+pub(super) struct Restored {
     pub(super) node_id: NodeId,
     pub(super) core: tribune_core::Restored,
-    pub(super) wal: W,
+    pub(super) wal: Box<dyn Wal>,
     pub(super) wal_events: mpsc::UnboundedReceiver<Event>,
     /// Locks the data directory against other agents while this one runs.
     _lock: Option<Lock>,
 }
 
-impl Restored<MemoryWal> {
+impl Restored {
     /// Returns the empty state of an agent in development mode, which stores nothing.
-    pub(super) fn empty(
-        config: &Config,
-        wal: MemoryWal,
-        wal_events: mpsc::UnboundedReceiver<Event>,
-    ) -> Result<Self, Failed> {
+    pub(super) fn empty(config: &Config) -> Result<Self, Failed> {
         let (services, checks) = definitions(config)?;
         let core = tribune_core::Restored { services, checks, ..Default::default() };
         let node_id = identity::node_id(None, config)?;
-        Ok(Self { node_id, core, wal, wal_events, _lock: None })
+        Ok(Self::with_log_in_memory(node_id, core, None))
+    }
+
+    fn with_log_in_memory(
+        node_id: NodeId,
+        core: tribune_core::Restored,
+        lock: Option<Lock>,
+    ) -> Self {
+        let (events, wal_events) = mpsc::unbounded_channel();
+        Self { node_id, core, wal: Box::new(MemoryWal::new(events)), wal_events, _lock: lock }
     }
 }
 
 /// Opens the data directory of a client agent, which contains only its registrations.
-pub(super) fn open_client(
-    dir: &Path,
-    config: &Config,
-    wal: MemoryWal,
-    wal_events: mpsc::UnboundedReceiver<Event>,
-) -> Result<Restored<MemoryWal>, Failed> {
+pub(super) fn open_client(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let lock = Lock::acquire(dir).map_err(|it| in_dir(&it))?;
     let node_id = identity::node_id(Some(dir), config)?;
@@ -59,11 +58,11 @@ pub(super) fn open_client(
     let files = files.map_err(|it| in_dir(&it))?;
     let (services, checks) = definitions(config)?;
     let core = tribune_core::Restored { files, services, checks, ..Default::default() };
-    Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
+    Ok(Restored::with_log_in_memory(node_id, core, Some(lock)))
 }
 
 /// Locks the data directory `dir` of a server and restores its state. Converts data of format 0.
-pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, Failed> {
+pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let not_converted = |it| Failed::new("data_dir: the data of format 0 cannot be converted", it);
     format0::resume(dir).map_err(not_converted)?;
     // Other starts do not pay for reading the log twice.
@@ -76,7 +75,7 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
     })
 }
 
-fn open_current(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, Failed> {
+fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let lock = Lock::acquire(dir).map_err(|it| in_dir(&it))?;
     refuse_foreign_state(dir)?;
@@ -108,7 +107,7 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, Fail
         services,
         checks,
     };
-    Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
+    Ok(Restored { node_id, core, wal: Box::new(wal), wal_events, _lock: Some(lock) })
 }
 
 /// Opens the log, and checks that it continues the snapshot `meta`.

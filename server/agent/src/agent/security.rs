@@ -33,6 +33,7 @@ use tribune_io::tls::certificate::Node;
 use tribune_io::tls::{AgentTls, Https, Material, Settings, SettingsError};
 
 use super::Failed;
+use super::task::boxed;
 use crate::config::{Config, Issuance};
 use keys::Authorities;
 pub(super) use setup::prepare;
@@ -130,18 +131,18 @@ impl Credentials {
     pub(super) fn start(&self, agent: &AgentHandle) -> JoinSet<()> {
         self.state().agent = Some(agent.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().watch_files());
+        tasks.spawn(boxed(self.clone().watch_files()));
         if self.config.server {
-            tasks.spawn(self.clone().maintain_keys(agent.clone()));
+            tasks.spawn(boxed(self.clone().maintain_keys(agent.clone())));
         }
         match self.config.tls.issuance {
             Issuance::Off => {}
             Issuance::AutoEncrypt | Issuance::Secure if self.config.server => {
-                tasks.spawn(self.clone().issue_certificates(agent.clone()));
-                tasks.spawn(self.clone().invite_first_agents(agent.clone()));
+                tasks.spawn(boxed(self.clone().issue_certificates(agent.clone())));
+                tasks.spawn(boxed(self.clone().invite_first_agents(agent.clone())));
             }
             Issuance::AutoEncrypt | Issuance::Secure => {
-                _ = tasks.spawn(self.clone().renew_certificate(agent.clone()));
+                _ = tasks.spawn(boxed(self.clone().renew_certificate(agent.clone())));
             }
         }
         tasks

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs)] // Only the other parts of the binary call these items.
 
+pub mod blocking;
 pub mod command;
 pub mod connection;
 pub mod events;

@@ -6,6 +6,7 @@ use std::{io, process, thread};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tribune_client::ApiClient;
+use tribune_client::blocking::block_on;
 
 use super::object::Part;
 use super::{consul, http};
@@ -21,7 +22,7 @@ pub(super) enum Event {
 /// Reports the first signal to stop. The second one ends the process, also in the middle of a pass.
 pub(super) fn report_stop(events: Sender<Event>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listen = |kind| runtime.block_on(async { signal(kind) });
+    let listen = |kind| block_on(&runtime, async { signal(kind) });
     let mut signals = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     thread::spawn(move || {
         let mut next = async || {
@@ -30,9 +31,9 @@ pub(super) fn report_stop(events: Sender<Event>) -> io::Result<()> {
                 _ = signals.1.recv() => {}
             }
         };
-        runtime.block_on(next());
+        block_on(&runtime, next());
         _ = events.send(Event::Stop);
-        runtime.block_on(next());
+        block_on(&runtime, next());
         process::exit(1);
     });
     Ok(())
@@ -67,6 +68,6 @@ pub(super) fn report_changes(
             });
         }
     }
-    thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+    thread::spawn(move || block_on(&runtime, std::future::pending::<()>()));
     Ok(followed)
 }

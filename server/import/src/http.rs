@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use tribune_client::ApiClient;
+use tribune_client::blocking::block_on;
 use tribune_client::command::client::{Client, Reply};
 
 use super::consul::fails_with;
@@ -21,7 +22,8 @@ pub(super) fn send(
 ) -> Result<Reply, String> {
     for _ in 0..60 {
         let request = client.api.request(method, path, query, body.clone());
-        let reply = client.runtime.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
+        let reply =
+            block_on(&client.runtime, async { tokio::time::timeout(TIMEOUT, request).await });
         let reply =
             reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())?;
         client.has_hidden.fetch_or(reply.is_filtered, Ordering::Relaxed);

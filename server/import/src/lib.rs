@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tribune_base::duration;
+use tribune_client::blocking::block_on;
 use tribune_client::command::client::Client;
 use tribune_client::command::target::Target;
 use tribune_client::command::terminal::{Failure, Terminal};
@@ -113,7 +114,7 @@ impl Import {
             return Err(Failure::new("-follow cannot be combined with -dry-run or -snapshot"));
         }
         let target = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
-        let is_consul = target.runtime.block_on(bridge::is_consul(&target.api));
+        let is_consul = block_on(&target.runtime, bridge::is_consul(&target.api));
         if is_consul {
             if self.mirrors() && self.follow
                 || self.status
@@ -222,7 +223,7 @@ impl Import {
                 Err(Failure::new("Must specify -consul"))
             }
             Some(consul) if self.status => {
-                runtime.block_on(bridge::status::print(consul, api, self.verbose, terminal))
+                block_on(runtime, bridge::status::print(consul, api, self.verbose, terminal))
             }
             consul => {
                 if consul.is_some() && !self.write_to_consul {
@@ -233,12 +234,10 @@ impl Import {
                     Some(other) if targets_consul => (Some(api), other),
                     consul => (consul, api),
                 };
-                runtime.block_on(bridge::finish::remove_copies(
-                    consul,
-                    api,
-                    self.overwrite,
-                    terminal,
-                ))
+                block_on(
+                    runtime,
+                    bridge::finish::remove_copies(consul, api, self.overwrite, terminal),
+                )
             }
         }
     }
@@ -373,7 +372,7 @@ impl Importer<'_> {
                     it.on_import(&before, &self.journal, &source, &target);
                 };
                 let listed =
-                    self.target.runtime.block_on(bridge::record::edit(&self.target.api, edit));
+                    block_on(&self.target.runtime, bridge::record::edit(&self.target.api, edit));
                 if let Err(error) = listed
                     && (!was_complete || 0 < planned)
                 {

@@ -8,6 +8,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tribune_base::json::base64;
 use tribune_client::Endpoint;
+use tribune_client::blocking::block_on;
 use tribune_client::command::client::Client;
 
 use super::source::{Entry, State};
@@ -38,7 +39,7 @@ pub(super) fn read(
 ) -> Result<Vec<Entry>> {
     let api = &client.api;
     let tls = matches!(api.endpoint, Endpoint::Tls(_)).then_some(&api.tls);
-    client.runtime.block_on(async {
+    block_on(&client.runtime, async {
         let (stream, _) =
             tokio::time::timeout(TIMEOUT, api.connector.connect(api.endpoint.host(), tls))
                 .await??;

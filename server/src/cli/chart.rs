@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use clap::{Args, Subcommand};
+use tribune_client::blocking::block_on;
 use tribune_cloud::{chart, sync};
 
 use super::client::Client;
@@ -67,7 +68,7 @@ impl Chart {
         let Client { api, runtime, .. } =
             Client::new(target, terminal).map_err(|it| it.to_string())?;
         let terminal = RefCell::new(terminal);
-        Ok(runtime.block_on(async {
+        Ok(block_on(&runtime, async {
             match self {
                 Self::Configure(Configure { files, cluster, .. }) => {
                     let node = cluster.as_deref().map(sync::node_name).transpose()?;

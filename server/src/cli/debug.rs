@@ -12,6 +12,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use tribune_base::duration;
+use tribune_client::blocking::block_on;
 use tribune_io::clock;
 
 use super::client::{Client, Reply};
@@ -62,7 +63,7 @@ impl Capture {
         let failed = |error| format!("Error writing the bundle {name}: {error}");
         let bundle = Bundle::create(name.as_ref()).map_err(failed)?;
         terminal.line(format!("Recording {node} for {}...", duration::format(self.duration)));
-        client.runtime.block_on(self.record(&client.api, &bundle)).map_err(failed)?;
+        block_on(&client.runtime, self.record(&client.api, &bundle)).map_err(failed)?;
         let errors = bundle.errors();
         errors.iter().for_each(|it| terminal.note(format!("Missing or incomplete: {it}")));
         let index = json!({

@@ -9,6 +9,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
+use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::lock::after_dashes;
@@ -57,11 +58,11 @@ impl Elect {
         let is_line =
             matches!(args, [it] if it.contains(char::is_whitespace) && !Path::new(it).is_file());
         let Some(program) = Program::from_args(args, is_line) else {
-            return runtime.block_on(self.show(&api, terminal));
+            return block_on(&runtime, self.show(&api, terminal));
         };
         let candidate =
             self.id.clone().unwrap_or_else(|| format!("{node} (pid {})", process::id()));
-        runtime.block_on(async {
+        block_on(&runtime, async {
             let lock = Resource::Lock(self.key());
             let mut contender = Contender::new(&api, lock, candidate.clone(), self.timing).await?;
             tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tribune_api::event::REMOTE_EXEC;
 use tribune_base::{duration, json};
+use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::event::Recipients;
@@ -60,7 +61,7 @@ impl Exec {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (job, filters) = (self.job(terminal)?, self.recipients.query()?);
         let (Client { api, runtime, .. }, _) = Client::connect(&self.target, terminal)?;
-        let responses = runtime.block_on(async {
+        let responses = block_on(&runtime, async {
             let (name, lock_delay) = ("Remote Exec".to_owned(), Duration::ZERO);
             let settings = Settings { name, ttl: TTL, lock_delay, deletes_keys: true };
             let session = Session::create(&api, &settings).await.map_err(|it| it.to_string())?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tribune_base::duration;
+use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::shell::Shell;
@@ -82,7 +83,7 @@ impl Lock {
         };
         let default_name = || format!("Tribune lock for '{}' at '{prefix}'", args.join(" "));
         let name = self.name.clone().unwrap_or_else(default_name);
-        client.runtime.block_on(async {
+        block_on(&client.runtime, async {
             let mut contender = Contender::new(&client.api, resource, name, self.timing).await?;
             tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));
             let result = self.run_locked(&mut contender, &program, terminal).await;

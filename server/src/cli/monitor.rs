@@ -1,6 +1,7 @@
 //! `tribune monitor`
 
 use clap::Args;
+use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::target::Target;
@@ -30,7 +31,7 @@ impl Monitor {
             query.push(("logjson", "true"));
         }
         let lines = client.api.follow("/v1/agent/monitor", &query, |it| terminal.out.write_all(it));
-        let ended = client.runtime.block_on(lines);
+        let ended = block_on(&client.runtime, lines);
         ended.map_err(|error| format!("Error starting monitor: {error}"))?;
         terminal.note("The agent has closed the connection. It has probably stopped.");
         Ok(())

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use tribune_client::blocking::block_on;
 use tribune_cloud::sync::{self, Report, Selection, Settings};
 
 use super::client::Client;
@@ -70,11 +71,12 @@ impl Sync {
             Self::Kubernetes(command) => command.run(&client, terminal),
             Self::Remove(Cluster { cluster, .. }) => {
                 let node = sync::node_name(cluster)?;
-                runtime.block_on(sync::remove(api, &node)).map_err(|it| format!("Error: {it}"))?;
+                block_on(&runtime, sync::remove(api, &node))
+                    .map_err(|it| format!("Error: {it}"))?;
                 terminal.line(format!("Removed the node {node}"));
                 Ok(())
             }
-            Self::Status(_) => print(&runtime.block_on(sync::reports(api))?, terminal),
+            Self::Status(_) => print(&block_on(&runtime, sync::reports(api))?, terminal),
         }
     }
 }
@@ -91,7 +93,7 @@ impl Kubernetes {
         let terminal = RefCell::new(terminal);
         let note =
             |text: &str| terminal.borrow_mut().note(format!("{} {}", log::now(), one_line(text)));
-        Ok(client.runtime.block_on(async {
+        Ok(block_on(&client.runtime, async {
             let mut signals = StopSignals::new().map_err(|it| format!("Error starting: {it}"))?;
             sync::run(&client.api, &settings, &note, async { _ = signals.next().await }).await
         })?)

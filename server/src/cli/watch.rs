@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Map, Value};
+use tribune_client::blocking::block_on;
 use tribune_client::supervisor::Outcome;
 use tribune_client::supervisor::signals::{ENDING, STOPPING, Signals};
 
@@ -68,7 +69,7 @@ impl Watch {
         }
         let program = self.shell.program(&self.args);
         let mut watcher = Watcher::new(client.api.clone(), plan);
-        client.runtime.block_on(async {
+        block_on(&client.runtime, async {
             let mut signals = Signals::new([]).map_err(|it| format!("Error watching: {it}"))?;
             let mut is_ready = false;
             loop {

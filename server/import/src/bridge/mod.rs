@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use tribune_api::v1::diagnosis::BRIDGE_SESSION;
 use tribune_base::time::Instant;
 use tribune_client::ApiClient;
+use tribune_client::blocking::block_on;
 use tribune_client::session::{Session, Settings};
 use tribune_client::text::one_line;
 
@@ -60,7 +61,7 @@ impl Running {
         let runtime =
             builder.worker_threads(2).enable_all().build().map_err(|it| it.to_string())?;
         let obstacle = probe::obstacle([consul, tribune], writes_to_consul);
-        if let Ok(Some(obstacle)) = runtime.block_on(async { timeout(TTL, obstacle).await }) {
+        if let Ok(Some(obstacle)) = block_on(&runtime, async { timeout(TTL, obstacle).await }) {
             return Err(obstacle);
         }
         let bridge = Bridge::new(writes_to_consul, imported);
@@ -69,7 +70,7 @@ impl Running {
         let thread = thread::spawn(move || {
             let (tribune, mut session) = (&apis[Side::Tribune as usize], None);
             let name = format!("{BRIDGE_SESSION}{}", if writes_to_consul { BOTH_WAYS } else { "" });
-            runtime.block_on(async {
+            block_on(&runtime, async {
                 tokio::select! {
                     _ = stopped => {}
                     never = mirror(&apis, bridge, &events) => match never {},

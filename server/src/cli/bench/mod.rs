@@ -17,6 +17,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 use tokio::runtime::Builder;
 use tribune_base::duration;
+use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::target::Target;
@@ -122,7 +123,7 @@ impl Bench {
             .worker_threads(self.threads.get().into())
             .enable_all()
             .build();
-        runtime.map_err(failed)?.block_on(async {
+        block_on(&runtime.map_err(failed)?, async {
             run.connect(1)
                 .await
                 .map_err(|error| format!("Error connecting to the agent: {error}"))?;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use tribune_base::duration;
+use tribune_client::blocking::block_on;
 use tribune_delivery::report::{self, Instance, State};
 
 use crate::cli::client::Client;
@@ -40,7 +41,7 @@ impl Status {
         let start = Instant::now();
         loop {
             let is_last = !self.wait || self.timeout <= start.elapsed();
-            match client.runtime.block_on(report::instances(&client.api, &self.name)) {
+            match block_on(&client.runtime, report::instances(&client.api, &self.name)) {
                 Ok(all) if is_last || self.verdict(&all).is_some() => {
                     return self.show(&all, terminal);
                 }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use tribune_api::snapshot::PATH;
+use tribune_client::blocking::block_on;
 use tribune_io::backup::archive::{self, Meta};
 use tribune_io::backup::file;
 
@@ -62,8 +63,8 @@ impl Save {
 fn download(client: &Client, mut out: impl Write) -> io::Result<()> {
     let mut failure = None;
     let write = |bytes: &[u8]| out.write_all(bytes).map_err(|it| failure.insert(it).kind().into());
-    let is_whole =
-        client.runtime.block_on(client.api.download(PATH, &[], write)).map_err(io::Error::other)?;
+    let is_whole = block_on(&client.runtime, client.api.download(PATH, &[], write))
+        .map_err(io::Error::other)?;
     let broken_off =
         || io::Error::new(BROKEN_OFF, "the download broke off; its server may have failed");
     if is_whole { Ok(()) } else { Err(failure.unwrap_or_else(broken_off)) }

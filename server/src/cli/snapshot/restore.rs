@@ -10,6 +10,7 @@ use clap::Args;
 use hyper::Method;
 use hyper::body::{Body, Frame};
 use tribune_api::snapshot::PATH;
+use tribune_client::blocking::block_on;
 use tribune_state::restore::{Difference, Part, preview};
 
 use super::{connect, download, load, open};
@@ -46,7 +47,7 @@ impl Restore {
         }
         let query = self.only.as_deref().map(|it| ("only", it));
         let upload = client.api.upload(&Method::PUT, PATH, query.as_slice(), FileBody(file));
-        let reply = client.runtime.block_on(upload).and_then(Reply::ok);
+        let reply = block_on(&client.runtime, upload).and_then(Reply::ok);
         reply.map_err(|error| format!("Error restoring snapshot: {error}"))?;
         terminal.line("Restored snapshot");
         if parts.contains(&Part::Acl)

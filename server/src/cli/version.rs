@@ -30,7 +30,7 @@ impl Version {
             Format::Pretty => pretty(terminal),
             Format::Json => {
                 let value = json!({
-                    "Version": VERSION, "Revision": "", "Prerelease": "",
+                    "Version": VERSION, "Revision": COMMIT, "Prerelease": "",
                     "RPC": { "Default": 2, "Min": 2, "Max": 3 }, "ConsulAPIVersion": API_VERSION,
                 });
                 terminal.line(indented(&value, b"   "));
@@ -42,8 +42,11 @@ impl Version {
 
 /// Prints the version as text.
 pub(crate) fn pretty(terminal: &mut Terminal<'_>) {
-    terminal
-        .line(format!("Tribune v{VERSION}\n{PROTOCOL}\nOffers the API of Consul {API_VERSION}\n"));
+    terminal.line(format!("Tribune v{VERSION}"));
+    if !COMMIT.is_empty() {
+        terminal.line(format!("Revision {COMMIT}"));
+    }
+    terminal.line(format!("{PROTOCOL}\nOffers the API of Consul {API_VERSION}\n"));
 }
 
 /// Formats `value` as JSON with one field per line.
@@ -55,5 +58,7 @@ pub(crate) fn indented(value: &impl serde::Serialize, indent: &[u8]) -> String {
 }
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Empty if it is unknown.
+const COMMIT: &str = env!("TRIBUNE_COMMIT");
 const PROTOCOL: &str = "Protocol 2 spoken by default, understands 2 to 3 (agent will automatically \
                         use protocol >2 when speaking to compatible agents)";

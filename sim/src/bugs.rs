@@ -184,11 +184,10 @@ pub fn run_package_tests(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut scores = Vec::new();
     // These are the two builds of `.ci/run`. Any other choice of packages would compile them again.
-    for build in ["--workspace --lib", "--profile sim -p tribune-sim -p tribune-raft --test random"]
-    {
+    for build in ["--lib", "--profile sim --test random"] {
         // Cargo names each test program on the standard error, before the output of that program.
         let test = format!(
-            "SIM_SEEDS={} \"$0\" test --all-features {build} planted_bugs_are_caught -- \
+            "SIM_SEEDS={} \"$0\" test --workspace {build} planted_bugs_are_caught -- \
              --nocapture --test-threads=1 2>&1",
             depth::FULL
         );

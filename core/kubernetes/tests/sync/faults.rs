@@ -197,8 +197,7 @@ impl World {
 
 #[test]
 fn no_ready_pod_leaves_the_catalog_and_no_ended_one_stays() {
-    #[allow(clippy::disallowed_methods)] // The number of runs is no input of the core.
-    let seeds = std::env::var("SIM_SEEDS").map_or(100, |it| it.parse().unwrap());
+    let seeds = tribune_golden::depth::seeds(5_000);
     let mut ended = 0;
     for seed in 0..seeds {
         let mut world = World::new(seed);

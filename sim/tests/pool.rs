@@ -73,7 +73,7 @@ mod planted {
     use tribune_sim::pool::{Network, identity, swarm};
 
     #[test]
-    #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+    #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
     fn planted_bugs_are_caught() {
         let bugs = [
             Bug::G01,

@@ -106,7 +106,7 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
 /// `SIM_BUGS=K02,L01` selects bugs. Each search first tries the seed in `bugs.md`.
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
     use tribune_base::bug::{Bug, BugStatus};
     use tribune_sim::bugs;
@@ -129,7 +129,7 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
 /// The bugs that need a mode or a kind of fault, each with the invariant that it must break.
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
     use Mode::{Open, Secure, Tokens};
     use tribune_base::bug::{self, Bug};

@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::child::{clean_command, reset_process};
 use crate::docker::Docker;
 use crate::ports::Ports;
@@ -545,8 +548,9 @@ impl Response {
 
 /// Sends a signal to a process by its name.
 pub fn signal(child: &Child, name: &str) {
-    let sent = clean_command("kill").args([format!("-{name}"), child.id().to_string()]).status();
-    assert!(sent.expect("`kill` can be started").success());
+    let signal: Signal = format!("SIG{name}").parse().expect("the signal exists");
+    kill(Pid::from_raw(child.id().cast_signed()), signal)
+        .expect("the process is a child of this one");
 }
 
 /// Waits until `condition` is true. Panics with `what` if that takes too long.

@@ -10,6 +10,12 @@ use tribune_sim::turmoil::disk::Disk;
 use crate::{assert_repeats, for_each_seed};
 
 #[test]
+fn acknowledged_writes_survive_a_partition() {
+    assert!(0 < Scenario::find("split3").expect("the scenario exists").run(42).acknowledged);
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn acknowledged_writes_survive_in_the_scenarios() {
     for scenario in SCENARIOS.iter().take(depth::seeds(SCENARIOS.len() as u64) as usize) {
         for_each_seed(3, |seed| {
@@ -20,14 +26,14 @@ fn acknowledged_writes_survive_in_the_scenarios() {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn some_runs_install_a_snapshot_on_another_server() {
     let scenario = Scenario::find("split5").expect("the scenario exists");
     assert!((0..20).any(|seed| 0 < scenario.run(seed).installed));
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn equal_seeds_give_equal_runs() {
     let scenario = Scenario::find("all5").expect("the scenario exists");
     for_each_seed(2, |seed| assert_repeats(|| scenario.run(seed)));
@@ -35,7 +41,7 @@ fn equal_seeds_give_equal_runs() {
 
 /// The runtime numbers tasks across the whole process, which must not influence a run.
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn parallel_runs_do_not_influence_each_other() {
     let scenario = Scenario::find("crash3").expect("the scenario exists");
     let seeds = depth::seeds(12).max(2);
@@ -49,7 +55,7 @@ fn parallel_runs_do_not_influence_each_other() {
 
 /// Such disks have the same effect as the planted bug W05. It is visible only if a majority loses power.
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn the_oracle_detects_disks_that_confirm_writes_before_they_are_durable() {
     let scenario = Scenario::find("crash3").expect("the scenario exists");
     let detected = (0..10).any(|seed| {

@@ -5,7 +5,7 @@ use tribune_sim::turmoil::datacenter;
 use crate::{assert_repeats, for_each_seed};
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn clients_find_only_healthy_services_while_agents_and_leaders_fail() {
     for_each_seed(10, |seed| {
         datacenter::run(seed);
@@ -13,7 +13,7 @@ fn clients_find_only_healthy_services_while_agents_and_leaders_fail() {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn equal_seeds_give_equal_runs() {
     assert_repeats(|| datacenter::run(2));
 }

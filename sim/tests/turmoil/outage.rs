@@ -5,20 +5,20 @@ use tribune_sim::turmoil::outage;
 use crate::{assert_repeats, for_each_seed};
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn an_agent_answers_what_it_knew_in_each_outage() {
     for_each_seed(10, |seed| assert!(100 < outage::run(seed).acknowledged));
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn equal_seeds_give_equal_runs() {
     assert_repeats(|| outage::run(2));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn the_planted_bugs_that_lose_known_names_are_caught() {
     use tribune_base::bug::{self, Bug};
 

@@ -18,7 +18,7 @@ fn run(name: &str, seed: u64) -> Run {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn invariants_between_datacenters_hold_in_the_scenarios() {
     // A shallow search has time for only some of them.
     for scenario in
@@ -42,7 +42,7 @@ fn invariants_between_datacenters_hold_in_the_scenarios() {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn runs_of_equal_seeds_have_equal_journals() {
     let (first, second) = (run("dark", 3), run("dark", 3));
     let (one, other) = (first.journal.events(0), second.journal.events(0));
@@ -53,14 +53,14 @@ fn runs_of_equal_seeds_have_equal_journals() {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn many_clients_that_arrive_at_once_get_responses() {
     assert!(100 < run("storm", 1).verdicts.count("LV-3"));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn planted_bugs_between_datacenters_are_caught() {
     use tribune_base::bug::Bug;
     use tribune_base::time::Duration;

@@ -19,7 +19,7 @@ use crate::{AGENTS, Clock, number, save, start, stopped_agents};
 use contender::Contender;
 
 in_both_modes!(
-    #[cfg_attr(any(lacks = "root", lacks = "strace"), ignore = "needs root, ip and strace")]
+    #[ignore = "needs root, ip and strace: use .ci/run processes"]
     a_lock_has_one_holder_and_is_passed_on_during_faults,
 );
 

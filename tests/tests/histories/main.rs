@@ -27,8 +27,9 @@ use crate::clients::Workload;
 use crate::nemesis::Plan;
 
 in_both_modes!(
+    #[ignore = "use .ci/run processes"]
     operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused,
-    #[cfg_attr(lacks = "root", ignore = "needs root and ip, for partitions")]
+    #[ignore = "needs root and ip, for partitions: use .ci/run processes"]
     operations_on_a_key_are_linearizable_during_faults_with_partitions,
 );
 

@@ -34,6 +34,7 @@ fn secret(agent: &Agent, target: &str, body: &str) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn dns_uses_its_own_token_also_after_a_restart() {
     let (mut agent, root) = server();
     let answers = |agent: &Agent| answer_count(&agent.dns(&question("consul.service.consul")));
@@ -60,6 +61,7 @@ fn dns_uses_its_own_token_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn tokens_survive_a_restore_although_no_file_has_their_secrets() {
     let ((old, old_root), (new, new_root)) = (server(), server());
     let file = old.dir().join("backup.snap").display().to_string();
@@ -85,6 +87,7 @@ fn tokens_survive_a_restore_although_no_file_has_their_secrets() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_reset_file_permits_one_more_bootstrap() {
     let (agent, _) = server();
     let refusal = agent.put("/v1/acl/bootstrap", "");

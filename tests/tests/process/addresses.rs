@@ -7,6 +7,7 @@ use tribune_tests::agent::Agent;
 use tribune_tests::dns;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_wildcard_answers_from_the_address_that_was_asked() {
     let server = Agent::start(&["-dev", "-client=0.0.0.0"]);
     let join = format!("-retry-join={}", server.lan);
@@ -34,6 +35,7 @@ fn a_wildcard_answers_from_the_address_that_was_asked() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_configuration_for_another_machine_is_valid_with_a_warning() {
     let mut agent = Agent::prepare(&[r#"-bind={{ GetInterfaceIP "absent0" }}"#]);
     let path = agent.dir().join("a.hcl");

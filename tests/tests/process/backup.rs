@@ -14,6 +14,7 @@ pub(crate) fn lock(agent: &Agent, key_and_parameters: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
     let server = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join-wan={}", server.wan);
@@ -45,6 +46,7 @@ fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_download_that_breaks_off_begins_again() {
     use std::io::{BufRead as _, BufReader, Write as _};
 
@@ -68,6 +70,7 @@ fn a_download_that_breaks_off_begins_again() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
     let (lost, new) = (Agent::start(&["-dev"]), Agent::start(&["-dev"]));
     let file = lost.dir().join("backup.snap");
@@ -87,6 +90,7 @@ fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_leader_saves_backups_and_keeps_the_newest() {
     let dir = scratch();
     let block = format!("backup {{ directory = {dir:?} interval = \"1s\" retain = 2 }}");
@@ -98,6 +102,7 @@ fn the_leader_saves_backups_and_keeps_the_newest() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_author_of_a_forwarded_write_survives_a_restart() {
     let mut server = Agent::start_server("n1", "dc1", &["-hcl", "kv_history { prefix = \"\" }"]);
     let client =

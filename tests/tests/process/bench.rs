@@ -7,6 +7,7 @@ use tribune_tests::agent::{Agent, binary, eventually, signal};
 use tribune_tests::child::clean_command;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn all_workloads_succeed_and_remove_only_their_own_data() {
     let agent = Agent::dev();
     agent.put("/v1/kv/tribune-bench-other/keys/0", "kept");
@@ -18,6 +19,7 @@ fn all_workloads_succeed_and_remove_only_their_own_data() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn refused_requests_are_errors_and_the_cleanup_outlasts_a_rate_limit() {
     let limit = r#"-hcl=limits { request_limits { mode = "enforcing", write_rate = 1 } }"#;
     let agent = Agent::start(&["-dev", limit]);
@@ -28,6 +30,7 @@ fn refused_requests_are_errors_and_the_cleanup_outlasts_a_rate_limit() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_dns_answer_without_the_service_is_no_success() {
     let (code, rows, log) = run(&Agent::dev(), &["-domain=example", "dns"]);
     assert_eq!((code, rows.len()), (2, 0));
@@ -35,6 +38,7 @@ fn a_dns_answer_without_the_service_is_no_success() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_interrupted_run_removes_its_keys() {
     let agent = Agent::dev();
     let mut child = bench(&agent, &["-duration=1h", "write"]).spawn().unwrap();
@@ -45,6 +49,7 @@ fn an_interrupted_run_removes_its_keys() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_fleet_gets_each_change_and_removes_its_nodes() {
     let agent = Agent::durable();
     let flags = ["-agents=40", "-services=10", "-views=3", "-duration=300ms", "-confirm", "fleet"];
@@ -58,6 +63,7 @@ fn a_fleet_gets_each_change_and_removes_its_nodes() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_fleet_beyond_the_limit_on_connections_names_the_limit() {
     let (code, _, log) = run(&Agent::durable(), &["-agents=120", "-timeout=3s", "fleet"]);
     assert!(code != 0 && log.contains("rpc_max_conns_per_client"), "{log}");

@@ -138,7 +138,7 @@ impl Drop for Server {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn the_flaw_of_an_own_certificate_is_named_before_a_peer_meets_it() {
     let pki = Pki::unusual();
     pki.issue("wildcard", "subjectAltName=DNS:*.dc1.consul");
@@ -177,7 +177,7 @@ fn the_flaw_of_an_own_certificate_is_named_before_a_peer_meets_it() {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn agents_and_clients_can_share_one_self_signed_certificate() {
     let (pki, ports) = (Pki::new(), Ports::reserve());
     let (settings, port) = (pki.settings("ca", "ca"), ports.list()[0]);
@@ -196,7 +196,7 @@ fn agents_and_clients_can_share_one_self_signed_certificate() {
 }
 
 #[test]
-#[cfg_attr(any(lacks = "curl", lacks = "openssl"), ignore = "needs curl and openssl")]
+#[ignore = "needs curl and openssl: use .ci/run processes"]
 fn an_https_client_learns_the_authorities_and_the_log_says_why_it_is_refused() {
     let (pki, ports) = (Pki::unusual(), Ports::reserve());
     let port = ports.list()[0];
@@ -224,7 +224,7 @@ fn an_https_client_learns_the_authorities_and_the_log_says_why_it_is_refused() {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn a_command_presents_a_certificate_that_only_other_programs_accept() {
     let pki = Pki::unusual();
     let mut server = pki.serve("any", "-quiet -CAfile ca.pem -Verify 1 -verify_return_error");
@@ -246,7 +246,7 @@ fn a_command_presents_a_certificate_that_only_other_programs_accept() {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn a_check_says_which_certificates_and_ciphers_it_lacks() {
     let pki = Pki::unusual();
     pki.self_signed("rsa", "-newkey rsa:2048 -nodes");
@@ -276,7 +276,7 @@ fn a_check_says_which_certificates_and_ciphers_it_lacks() {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn a_check_uses_http_2_with_a_server_that_offers_nothing_else() {
     let (pki, agent) = (Pki::new(), Agent::dev());
     let mut server = pki.serve("ca", "-quiet -alpn h2");

@@ -21,6 +21,7 @@ fn spawn_with(agent: &mut Agent, variable: &str) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_alias_follows_a_service_on_another_node() {
     let agent = Agent::dev();
     let alias = r#"{"Name":"alias","AliasNode":"other","AliasService":"db","Interval":"1s"}"#;
@@ -32,6 +33,7 @@ fn an_alias_follows_a_service_on_another_node() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn by_default_a_mass_failure_is_only_reported() {
     let agent = Agent::dev();
     for status in ["passing", "critical"] {
@@ -49,6 +51,7 @@ fn by_default_a_mass_failure_is_only_reported() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn checks_connect_without_a_proxy_and_the_agent_says_so() {
     let (web, proxy, mut agent) = (Web::start(), Web::start(), Agent::prepare(&["-dev"]));
     proxy.answer("502 Bad Gateway", "");
@@ -65,6 +68,7 @@ fn checks_connect_without_a_proxy_and_the_agent_says_so() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_children_of_a_script_end_with_its_timeout_also_without_a_path() {
     let mut agent = Agent::prepare(&["-dev", "-enable-script-checks"]);
     spawn_with(&mut agent, "PATH=/nowhere");

@@ -87,7 +87,7 @@ impl Secure {
 }
 
 #[test]
-#[cfg_attr(lacks = "faketime", ignore = "needs libfaketime")]
+#[ignore = "needs libfaketime: use .ci/run processes"]
 fn tokens_expire_by_the_clock_as_it_is_set_now_and_sessions_do_not() {
     let cluster = Secure::start(&["+0", "+0", "+30m"]);
     cluster.servers.iter().for_each(|it| cluster.wait_for(it));
@@ -117,7 +117,7 @@ fn tokens_expire_by_the_clock_as_it_is_set_now_and_sessions_do_not() {
 }
 
 #[test]
-#[cfg_attr(lacks = "faketime", ignore = "needs libfaketime")]
+#[ignore = "needs libfaketime: use .ci/run processes"]
 fn a_server_whose_clock_was_hours_ahead_replaces_its_certificate() {
     let cluster = Secure::start(&["+0", "+0", "+10h"]);
     eventually("the server is refused", || cluster.servers[2].log().contains("cannot connect"));
@@ -126,7 +126,7 @@ fn a_server_whose_clock_was_hours_ahead_replaces_its_certificate() {
 }
 
 #[test]
-#[cfg_attr(lacks = "faketime", ignore = "needs libfaketime")]
+#[ignore = "needs libfaketime: use .ci/run processes"]
 fn agents_connect_again_after_all_clocks_were_days_ahead() {
     let mut cluster = Secure::start(&["+0"]);
     cluster.wait_for(&cluster.servers[0]);

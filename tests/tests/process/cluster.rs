@@ -12,7 +12,10 @@ use tribune_tests::cluster::Cluster;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::{dns, in_both_modes};
 
-in_both_modes!(a_write_at_any_agent_is_read_at_any_other);
+in_both_modes!(
+    #[ignore = "use .ci/run processes"]
+    a_write_at_any_agent_is_read_at_any_other,
+);
 
 fn a_write_at_any_agent_is_read_at_any_other(mode: Mode) {
     let cluster = Datacenter::start(mode);
@@ -43,6 +46,7 @@ fn a_write_at_any_agent_is_read_at_any_other(mode: Mode) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn followers_find_a_killed_leader_unreachable_and_replace_it() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
@@ -54,6 +58,7 @@ fn followers_find_a_killed_leader_unreachable_and_replace_it() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn no_acknowledged_write_is_lost_when_the_leader_is_killed_under_load() {
     let mut cluster = Cluster::start(3);
     let acknowledged = Mutex::new(Vec::new());
@@ -126,6 +131,7 @@ fn check(server: &Agent, acknowledged: &[String]) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_leader_that_was_paused_returns_no_old_value() {
     let cluster = Cluster::start(3);
     let paused = cluster.leader();

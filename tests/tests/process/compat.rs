@@ -18,7 +18,7 @@ use self::recorder::Recording;
 use self::vector::Vector;
 
 #[test]
-#[cfg_attr(lacks = "dig", ignore = "needs dig")]
+#[ignore = "needs dig: use .ci/run processes"]
 fn answers_differ_from_those_of_consul_only_as_documented_and_match_the_description() {
     let mut files = vector::files();
     let recorded: Vec<_> = files.iter().flat_map(|it| vector::read(it)).collect();

@@ -28,7 +28,7 @@ fn own_check(instance: &Value) -> &Value {
 }
 
 #[test]
-#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn a_container_is_in_dns_while_it_is_healthy_and_a_bad_label_affects_only_its_own() {
     let (engine, agent) = (
         Docker::start(),
@@ -86,7 +86,7 @@ fn a_container_is_in_dns_while_it_is_healthy_and_a_bad_label_affects_only_its_ow
 }
 
 #[test]
-#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn a_docker_check_has_the_exit_code_and_the_output_of_its_program_and_runs_one_at_a_time() {
     let (engine, agent) = (Docker::start(), Agent::start(&["-dev", "-enable-script-checks"]));
     let name = engine.run("app", &["--network=none"], &[]);
@@ -115,7 +115,7 @@ fn a_docker_check_has_the_exit_code_and_the_output_of_its_program_and_runs_one_a
 
 /// `CONTAINER_OPERATIONS` sets the number of operations.
 #[test]
-#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn the_catalog_equals_the_engines_list_after_crashes_of_the_agent_and_cut_connections() {
     let engine = Docker::start();
     let socket = engine.dir().join("engine.sock");

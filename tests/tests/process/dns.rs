@@ -14,6 +14,7 @@ fn resolve(agent: &Agent, name: &str) -> (u8, u16, Option<u32>) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_applies_its_own_dns_settings() {
     let settings = "-hcl=dns_config { service_ttl { \"*\" = \"3s\" }, node_ttl = \"4s\" }";
     let server = &Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", settings]);
@@ -53,6 +54,7 @@ fn a_client_agent_applies_its_own_dns_settings() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_uses_its_own_recursors() {
     let mut server = Agent::durable();
     let join = format!("-retry-join={}", server.lan);
@@ -77,6 +79,7 @@ fn an_agent_uses_its_own_recursors() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_follower_that_may_not_give_stale_answers_asks_its_leader() {
     let mut cluster = Cluster::start(1);
     for setting in ["allow_stale = false", "max_stale = \"1ns\""] {
@@ -94,6 +97,7 @@ fn a_follower_that_may_not_give_stale_answers_asks_its_leader() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn names_and_addresses_are_understood_in_their_rarer_forms() {
     let agent = Agent::start(&["-dev", "-alt-domain=consul.home.arpa"]);
     let body = r#"{"Node": "e", "Address": "10.0.0.1", "Service": {"Service": "web", "Address": "::ffff:127.0.1.9"}}"#;
@@ -110,6 +114,7 @@ fn names_and_addresses_are_understood_in_their_rarer_forms() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_recursor_may_have_a_name() {
     let recursor = format!("-recursor=localhost:{}", dns::recursor().port());
     assert_eq!(resolve(&Agent::start(&["-dev", &recursor]), "example.com"), (0, 1, Some(9)));
@@ -118,6 +123,7 @@ fn a_recursor_may_have_a_name() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_failure_has_an_opt_record_if_the_question_has_one() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let recursor = format!("-recursor={}", silent.local_addr().unwrap());

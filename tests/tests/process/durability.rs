@@ -13,6 +13,7 @@ use tribune_tests::agent::Agent;
 
 /// Kills the agent repeatedly during concurrent writes. `TRIBUNE_KILLS` sets the number of times.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn acknowledged_writes_survive_kill_nine_and_are_applied_once() {
     let kills = env::var("TRIBUNE_KILLS").ok().and_then(|it| it.parse().ok()).unwrap_or(8);
     let mut agent = Agent::durable();
@@ -70,6 +71,7 @@ fn check(agent: &Agent, acknowledged: &[String]) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_refuses_a_damaged_log_instead_of_truncating_it() {
     let mut agent = Agent::durable();
     for n in 0..20 {
@@ -103,6 +105,7 @@ fn a_second_agent_refuses_a_data_directory_that_is_in_use() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_stops_with_success_after_a_signal() {
     for signal in ["TERM", "INT"] {
         let mut agent = Agent::durable();

@@ -17,9 +17,9 @@ use tribune_tests::network::Network;
 use load::Load;
 
 in_both_modes!(
-    #[cfg_attr(lacks = "root", ignore = "needs network namespaces")]
+    #[ignore = "needs network namespaces: use .ci/run processes"]
     no_request_notices_the_failure_of_a_server,
-    #[ignore = "takes all processors for five minutes"]
+    #[ignore = "takes all processors for five minutes: use tests/check-release load"]
     overloaded_processors_cause_no_election,
 );
 
@@ -45,7 +45,7 @@ fn no_request_notices_the_failure_of_a_server(mode: Mode) {
 }
 
 #[test]
-#[cfg_attr(lacks = "root", ignore = "needs network namespaces")]
+#[ignore = "needs network namespaces: use .ci/run processes"]
 fn no_request_notices_the_failure_of_a_server_in_another_datacenter() {
     let network = Network::create(5);
     let mut far = Datacenter::start_at(Mode::Open, &network.places, |it| {

@@ -35,6 +35,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_keeps_all_values_of_a_repeated_name() {
     let mut agent = Agent::prepare(&["-dev", "-hcl", "acl = { tokens = { default = \"root\" } }"]);
     let hcl = r#"
@@ -78,6 +79,7 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn services_are_registered_from_files_as_the_agent_reads_them() {
     let agent = Agent::dev();
     let register = |name, content: &[u8]| run(&agent, "services register", name, content);
@@ -120,6 +122,7 @@ fn services_are_registered_from_files_as_the_agent_reads_them() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn keys_are_imported_from_each_form_of_an_export() {
     let agent = Agent::dev();
     let clean = r#"[{"key": "a", "flags": 3, "value": "eHl6eA=="}, {"key": "s/i/", "value": ""}]"#;

@@ -2,13 +2,38 @@
 //! storing keys.
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns;
 use tribune_tests::web::Web;
 
 #[test]
+fn a_secure_datacenter_finds_services_and_keeps_keys_after_the_loss_of_its_leader() {
+    let mut all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument("-hcl=performance { raft_multiplier = 3 }");
+    });
+    all.client.run(&["kv", "put", "app/colour", "blue"]);
+    let without_token = Agent::call_at(all.client.http, "GET", "/v1/kv/app/colour", b"");
+    assert_eq!(without_token.unwrap().status, 403);
+
+    let leader = all.leader();
+    all.servers[leader].kill();
+    all.client.wait_until_ready();
+    assert_eq!(all.client.run(&["kv", "get", "app/colour"]), "blue\n");
+    follow_health(&all.client, register_web(&all.client));
+}
+
+#[test]
 fn a_service_is_found_while_its_check_passes() {
     let agent = Agent::dev();
-    let mut web = Web::start();
+    let web = register_web(&agent);
+    // After the registration was acknowledged, the catalog shows the service.
+    let services = agent.get("/v1/catalog/services");
+    assert!(services.text().contains("\"web\""), "{}", services.text());
+    follow_health(&agent, web);
+}
+
+fn register_web(agent: &Agent) -> Web {
+    let web = Web::start();
     let definition = format!(
         r#"{{"Name": "web", "Port": {}, "Check": {{"HTTP": "http://{}/", "Interval": "1s"}}}}"#,
         web.addr.port(),
@@ -16,17 +41,17 @@ fn a_service_is_found_while_its_check_passes() {
     );
     let registered = agent.put("/v1/agent/service/register", definition);
     assert_eq!(registered.status, 200, "{}", registered.text());
+    web
+}
 
-    // After the registration was acknowledged, the catalog shows the service.
-    let services = agent.get("/v1/catalog/services");
-    assert!(services.text().contains("\"web\""), "{}", services.text());
-
+/// Checks that DNS and HTTP follow the service through a failure, a recovery and its removal.
+fn follow_health(agent: &Agent, mut web: Web) {
     let found = || {
         let answer = agent.dns(&dns::question("web.service.consul"));
         dns::rcode(&answer) == 0 && dns::answer_count(&answer) == 1
     };
     let passing =
-        || agent.get("/v1/health/service/web?passing").text().contains("\"Service\": \"web\"");
+        || agent.get("/v1/health/service/web?passing").json()[0]["Service"]["Service"] == "web";
     eventually("the check passes", || found() && passing());
     web.stop();
     eventually("the check fails", || !found() && !passing());

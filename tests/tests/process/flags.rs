@@ -38,6 +38,7 @@ fn client(server: &Agent, setting: &str) -> Agent {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_token_gets_only_the_flags_whose_keys_it_may_read() {
     let founder = Founder::start();
     let client = founder.join_client("c1");
@@ -66,6 +67,7 @@ fn a_token_gets_only_the_flags_whose_keys_it_may_read() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_set_is_sent_again_only_if_its_results_have_changed() {
     let server = Agent::durable();
     let client = client(&server, "");
@@ -82,6 +84,7 @@ fn a_set_is_sent_again_only_if_its_results_have_changed() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn rules_see_the_time_of_the_server() {
     let agent = Agent::dev();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
@@ -94,6 +97,7 @@ fn rules_see_the_time_of_the_server() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_that_may_not_write_gets_flags_while_there_is_no_leader() {
     let mut cluster = Cluster::start(3);
     let last = cluster.follower();
@@ -132,6 +136,7 @@ flags:
 ";
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_file_of_flagd_is_imported_whole_or_not_at_all() {
     let founder = Founder::start();
     let client = founder.join_client("c1");

@@ -59,6 +59,7 @@ fn held_lock(server: &Agent) -> [String; 2] {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn wait_queues_for_a_lock_with_one_warning_unless_an_agent_on_its_way_ignores_it() {
     let [server, client] = &agents();
     let attempts = |parameters: &str| {
@@ -91,6 +92,7 @@ fn wait_queues_for_a_lock_with_one_warning_unless_an_agent_on_its_way_ignores_it
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_write_that_leaves_the_answer_as_it_is_wakes_spring_and_gateways_at_a_client_agent() {
     let [server, client] = &agents();
     let instance =
@@ -118,6 +120,7 @@ fn a_write_that_leaves_the_answer_as_it_is_wakes_spring_and_gateways_at_a_client
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_redirect_keeps_all_parameters() {
     let agent = Agent::dev();
     for (sent, right) in [
@@ -144,6 +147,7 @@ fn exchange(agent: &Agent, pieces: &[&[u8]]) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn each_request_of_a_connection_is_read_alike() {
     let agent = Agent::dev();
     let filter = b"GET /v1/catalog/nodes?filter=Node==\"s1\" HTTP/1.1\r\n\r\n";
@@ -158,6 +162,7 @@ fn each_request_of_a_connection_is_read_alike() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_response_says_that_the_connection_ends_after_a_body_that_is_too_long() {
     let agent = Agent::dev();
     for (method, status) in [("GET", 404), ("PUT", 413)] {
@@ -169,6 +174,7 @@ fn a_response_says_that_the_connection_ends_after_a_body_that_is_too_long() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_heartbeat_with_broken_text_counts_and_an_unknown_status_leaves_dns() {
     let agent = Agent::dev();
     agent.put("/v1/agent/check/register", r#"{"Name":"beat","TTL":"1h"}"#);
@@ -187,6 +193,7 @@ fn a_heartbeat_with_broken_text_counts_and_an_unknown_status_leaves_dns() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn answers_have_the_fields_that_libraries_read() {
     let acl = r#"-hcl=acl { enabled = true, down_policy = "deny", tokens { initial_management = "root" } }"#;
     let agent = Agent::start(&["-dev", acl]);

@@ -12,10 +12,13 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
 in_both_modes!(
+    #[ignore = "use .ci/run processes"]
     a_frozen_leader_is_found_unreachable_and_replaced,
+    #[ignore = "use .ci/run processes"]
     a_blocking_query_leaves_a_frozen_server,
+    #[ignore = "use .ci/run processes"]
     a_view_leaves_a_frozen_server,
-    #[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
+    #[ignore = "needs strace, and the right to attach it: use .ci/run processes"]
     a_leader_whose_main_thread_is_busy_keeps_its_followers_and_its_calls,
 );
 
@@ -75,6 +78,7 @@ fn a_leader_whose_main_thread_is_busy_keeps_its_followers_and_its_calls(mode: Mo
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn servers_that_pause_together_keep_their_leader() {
     let all = Datacenter::start_with(Mode::Secure, patient);
     let (leader, before) = (all.leader(), complaints(&all));
@@ -89,6 +93,7 @@ fn servers_that_pause_together_keep_their_leader() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn without_fast_failover_a_frozen_leader_has_the_whole_election_timeout() {
     let all = Datacenter::start_with(Mode::Open, |it| {
         patient(it);

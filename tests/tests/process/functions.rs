@@ -22,6 +22,7 @@ fn render(agent: &Agent, template: &str) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_deleted_key_keeps_its_value_only_for_the_function_key() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -41,6 +42,7 @@ fn a_deleted_key_keeps_its_value_only_for_the_function_key() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_name_from_the_catalog_means_that_service() {
     let agent = Agent::dev();
     for (name, port) in ["a b|c?d", "pay.eu", "shop", "web@sha256", "www.shop"].into_iter().zip(1..)
@@ -54,6 +56,7 @@ fn a_name_from_the_catalog_means_that_service() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_unknown_status_counts_as_critical() {
     let agent = Agent::dev();
     register(&agent, "s", 1, "unknown");

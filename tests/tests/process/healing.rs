@@ -56,6 +56,7 @@ fn damage(agent: &Agent, leaves_trace: bool) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_leader_repairs_a_follower_whose_last_entry_is_damaged_or_erased() {
     for leaves_trace in [true, false] {
         let mut cluster = start();
@@ -84,6 +85,7 @@ fn the_leader_repairs_a_follower_whose_last_entry_is_damaged_or_erased() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_that_has_lost_an_acknowledged_write_elects_no_leader_without_it() {
     let mut cluster = start();
     let (leader, follower) = (cluster.leader(), cluster.follower());
@@ -115,7 +117,7 @@ fn a_server_that_has_lost_an_acknowledged_write_elects_no_leader_without_it() {
 }
 
 #[test]
-#[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
+#[ignore = "needs strace, and the right to attach it: use .ci/run processes"]
 fn a_follower_that_answers_but_stores_nothing_is_unhealthy() {
     let mut cluster = start();
     let (leader, follower) = (cluster.leader(), cluster.follower());
@@ -148,6 +150,7 @@ fn rotate(cluster: &mut Cluster, servers: &[usize]) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn servers_that_exchange_their_addresses_keep_their_votes() {
     let mut cluster = start();
     for all in [true, false] {
@@ -169,6 +172,7 @@ fn servers_that_exchange_their_addresses_keep_their_votes() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_finds_moved_servers_without_waiting_for_its_retry_interval() {
     let mut server = Agent::start_server("n1", "dc1", &[]);
     let joins = [1, 2].map(|it| format!("-retry-join=127.0.0.{it}:{}", server.lan.port()));

@@ -19,6 +19,7 @@ fn send(agent: &Agent, bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_invalid_request_gets_an_error_status() {
     let agent = Agent::dev();
     let huge = format!("GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n", "x".repeat(2 << 20));
@@ -38,6 +39,7 @@ fn an_invalid_request_gets_an_error_status() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_at_its_connection_limit_refuses_watchers_and_serves_short_requests() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"]);
     agent.limit_open_files(256);
@@ -74,6 +76,7 @@ fn a_server_at_its_connection_limit_refuses_watchers_and_serves_short_requests()
 
 /// The holder of a lock in Go watches it with such a read, and gives it up after any status but 500.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_stopping_agent_ends_a_waiting_read_with_a_status_that_clients_repeat() {
     let agent = Agent::dev();
     agent.put("/v1/kv/lock", "");
@@ -94,6 +97,7 @@ fn a_stopping_agent_ends_a_waiting_read_with_a_status_that_clients_repeat() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn pipelined_requests_are_answered_in_order() {
     let agent = Agent::dev();
     let answer = send(
@@ -107,6 +111,7 @@ fn pipelined_requests_are_answered_in_order() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_value_that_is_too_large_is_refused_before_its_transfer() {
     let agent = Agent::dev();
     let refused = send(
@@ -118,6 +123,7 @@ fn a_value_that_is_too_large_is_refused_before_its_transfer() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
     let agent = Agent::dev();
     for path in ["/v1/txn", "/v1/kv/a"] {
@@ -126,6 +132,7 @@ fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn programs_read_the_release_of_consul_beside_that_of_tribune() {
     let agent = Agent::dev();
     let own = agent.get("/v1/agent/self").json();
@@ -139,6 +146,7 @@ fn programs_read_the_release_of_consul_beside_that_of_tribune() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn blocked_endpoints_and_restricted_writes_are_refused() {
     let rules = "http_config { block_endpoints = [\"/v1/agent/self\"], \
                  allow_write_http_from = [\"192.0.2.0/24\"] }";
@@ -162,6 +170,7 @@ fn blocked_endpoints_and_restricted_writes_are_refused() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn health_is_a_single_word_for_clients_that_accept_text() {
     let agent = Agent::dev();
     assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name":"web"}"#).status, 200);
@@ -173,6 +182,7 @@ fn health_is_a_single_word_for_clients_that_accept_text() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn pages_of_other_sites_can_neither_write_nor_rebind_their_name() {
     let agent = Agent::start(&["-dev", "-hcl", r#"http_config { allowed_hosts = ["UI.corp"] }"#]);
     for (line, headers, status) in [
@@ -189,6 +199,7 @@ fn pages_of_other_sites_can_neither_write_nor_rebind_their_name() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_request_for_another_agent_obeys_the_restrictions_of_that_agent() {
     let local_only = r#"http_config { allow_write_http_from = ["127.0.0.0/8"] }"#;
     let server = Agent::start(&["-dev", "-hcl", local_only]);
@@ -202,6 +213,7 @@ fn a_request_for_another_agent_obeys_the_restrictions_of_that_agent() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn what_a_body_can_create_a_path_can_remove_and_durations_may_be_floating_numbers() {
     let agent = Agent::dev();
     assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name":"a","ID":"a\tb"}"#).status, 200);

@@ -11,6 +11,7 @@ fn get(agent: &Agent, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn tags_from_the_catalog_survive_a_restart_of_the_agent() {
     let server = Agent::durable();
     let join = format!("-retry-join={}", server.lan);
@@ -37,6 +38,7 @@ fn tags_from_the_catalog_survive_a_restart_of_the_agent() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_keeps_its_new_name_when_the_old_one_leaves() {
     let mut cluster = Cluster::start(3);
     let (leader, renamed) = (cluster.leader(), cluster.follower());
@@ -68,6 +70,7 @@ fn a_server_keeps_its_new_name_when_the_old_one_leaves() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_check_id_of_two_services_gets_a_warning() {
     let agent = Agent::dev();
     let service = |name| json!({ "Name": name, "Check": { "CheckID": "alive", "TTL": "1h" } });
@@ -87,6 +90,7 @@ fn a_check_id_of_two_services_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn commands_reach_names_with_empty_segments_and_dots() {
     let agent = Agent::dev();
     let run = |arguments: &[&str]| {

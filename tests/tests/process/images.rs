@@ -46,7 +46,7 @@ fn base_image(engine: &Docker) -> String {
 }
 
 #[test]
-#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn the_second_image_has_the_conventions_of_consuls() {
     let engine = Docker::start();
     let image = output(build_image(&engine, &["--consul"]).env("BASE", base_image(&engine)));
@@ -123,7 +123,7 @@ fn order_for_other_addresses<'a>(
 
 /// `COMPOSE_ROUNDS` sets how often all containers are replaced, and `COMPOSE` the program.
 #[test]
-#[cfg_attr(lacks = "compose", ignore = "needs a Docker engine, docker-compose and busybox-static")]
+#[ignore = "needs a Docker engine, docker-compose and busybox-static: use .ci/run processes"]
 fn the_compose_example_finds_its_service_and_keeps_its_data_and_voters_at_other_addresses() {
     let engine = Docker::start();
     let (image, dir) = (output(&mut build_image(&engine, &[])), engine.dir().join("compose"));

@@ -57,6 +57,7 @@ fn value(agent: &Agent, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn all_kinds_are_copied_from_a_snapshot_and_from_a_running_cluster() {
     let (first, second) = (closed(), closed());
     fs::write(first.dir().join("old.snap"), SNAPSHOT).unwrap();
@@ -109,6 +110,7 @@ fn all_kinds_are_copied_from_a_snapshot_and_from_a_running_cluster() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_copied_token_does_not_get_the_targets_own_policy_of_the_same_name() {
     let target = closed();
     target.put("/v1/acl/policy?token=root", r#"{"Name":"app","Rules":"acl = \"write\""}"#);
@@ -119,6 +121,7 @@ fn a_copied_token_does_not_get_the_targets_own_policy_of_the_same_name() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn nothing_is_written_from_a_damaged_snapshot_or_into_an_open_cluster() {
     let target = Agent::dev();
     for (len, want) in
@@ -131,6 +134,7 @@ fn nothing_is_written_from_a_damaged_snapshot_or_into_an_open_cluster() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn following_mirrors_copies_and_keeps_the_targets_own_keys() {
     let (source, target) = (Agent::dev(), Agent::dev());
     let put =
@@ -168,6 +172,7 @@ fn following_mirrors_copies_and_keeps_the_targets_own_keys() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn keys_that_the_source_hides_are_not_deleted() {
     let (source, target) = (closed(), Agent::dev());
     let policy = r#"{"Name": "app", "Rules": "key_prefix \"app/\" { policy = \"read\" }"}"#;
@@ -190,6 +195,7 @@ fn keys_that_the_source_hides_are_not_deleted() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_refused_key_does_not_stop_the_others() {
     let (source, target) =
         (Agent::dev(), Agent::start(&["-dev", "-hcl=limits { kv_max_value_size = 10 }"]));
@@ -201,6 +207,7 @@ fn a_refused_key_does_not_stop_the_others() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_persistent_nodes_of_zookeeper_become_keys() {
     let (target, listener) = (Agent::dev(), TcpListener::bind("127.0.0.1:0").unwrap());
     let flags = format!(
@@ -219,6 +226,7 @@ fn the_persistent_nodes_of_zookeeper_become_keys() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn config_migrate_lists_errors_and_differences_in_the_order_of_their_lines() {
     let dir = scratch();
     let text =

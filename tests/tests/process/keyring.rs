@@ -44,6 +44,7 @@ fn change(agent: &Agent, method: &str, key: &str) -> (u16, String) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_key_is_replaced_without_interrupting_requests() {
     let (mut server, client) = start();
     assert_eq!(keys(&server), (serde_json::json!({ OLD: 2 }), serde_json::json!({ OLD: 2 })));
@@ -90,6 +91,7 @@ fn a_key_is_replaced_without_interrupting_requests() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_invalid_change_is_reported_and_has_no_effect() {
     let (server, client) = start();
     let refused = |method, key, why: &str| {
@@ -114,6 +116,7 @@ fn an_invalid_change_is_reported_and_has_no_effect() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_failed_change_names_the_member_that_did_not_answer() {
     let (server, client) = start();
     client.signal("STOP");
@@ -123,6 +126,7 @@ fn a_failed_change_names_the_member_that_did_not_answer() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_pool_without_encryption_reports_an_error() {
     let agent = Agent::dev();
     let listed = agent.get("/v1/operator/keyring?local-only=1");
@@ -163,6 +167,7 @@ fn pools(agent: &Agent, query: &str) -> Vec<(bool, String, u64, Value)> {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_change_applies_to_all_datacenters() {
     let (first, mut second) = datacenters();
     let old = || serde_json::json!({ OLD: 1 });

@@ -11,6 +11,7 @@ use tribune_tests::cluster::Cluster;
 const MEMORY: u64 = 512 << 20;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn requests_without_a_token_do_not_end_a_secure_server() {
     let mut server = limited("n1", &["-server", "-secure", "-https-port=-1", "-ui"]);
     let file = server.data().join("management.token");
@@ -50,6 +51,7 @@ fn requests_without_a_token_do_not_end_a_secure_server() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_cluster_refuses_requests_that_multiply_its_rows_and_serves_on() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
@@ -183,6 +185,7 @@ fn nested(depth: usize) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_lower_limit_refuses_new_registrations_and_keeps_the_old_ones() {
     let mut server = Agent::durable();
     let service =

@@ -47,6 +47,7 @@ fn start(node: &str, binary: &Path, arguments: &[&str]) -> Agent {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn stalled_readers_at_a_client_agent_need_little_memory_and_get_one_state() {
     let server = Agent::start_server("n1", "dc1", &[]);
     let client = start("c1", binary(), &[&format!("-retry-join={}", server.lan)]);
@@ -65,6 +66,7 @@ fn stalled_readers_at_a_client_agent_need_little_memory_and_get_one_state() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_list_from_another_datacenter_passes_access_control_and_a_rate_limit() {
     let acl = r#"acl { enabled = true, default_policy = "deny", tokens { initial_management = "root", replication = "root" } }
                  primary_datacenter = "dc2""#;
@@ -95,7 +97,7 @@ fn a_list_from_another_datacenter_passes_access_control_and_a_rate_limit() {
 }
 
 #[test]
-#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn a_list_passes_any_mix_of_releases() {
     let old = PathBuf::from(std::env::var_os("TRIBUNE_OLD_BINARY").unwrap());
     for (first, second) in [(&*old, binary()), (binary(), &*old)] {

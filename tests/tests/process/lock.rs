@@ -64,6 +64,7 @@ fn check(agent: &Agent, line: &str, code: i32, text: &str) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn lock_reports_the_results_of_its_command_and_cleans_up() {
     let agent = agent(&[]);
     check(&agent, "lock l", 1, "Key prefix and child command must be specified");
@@ -77,6 +78,7 @@ fn lock_reports_the_results_of_its_command_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_command_of_a_killed_holder_ends_and_the_next_one_gets_a_greater_token() {
     let agent = agent(&[]);
     let mut first = Background::start(&agent, &["lock", "-ttl=4s", "-lock-delay=0s", "l", WORK]);
@@ -90,6 +92,7 @@ fn the_command_of_a_killed_holder_ends_and_the_next_one_gets_a_greater_token() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_command_is_killed_if_the_session_cannot_be_renewed() {
     let agent = agent(&[]);
     let args = ["lock", "-ttl=2s", "-lock-delay=1s", "l", "trap '' TERM;", WORK];
@@ -100,6 +103,7 @@ fn a_command_is_killed_if_the_session_cannot_be_renewed() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_semaphore_has_no_more_holders_than_its_limit() {
     let agent = agent(&[]);
     let start = || Background::start(&agent, &["lock", "-n=2", "s", WORK]);
@@ -114,6 +118,7 @@ fn a_semaphore_has_no_more_holders_than_its_limit() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_leader_whose_session_ends_stops_its_command_and_is_elected_again() {
     let agent = agent(&[]);
     let args = ["elect", "-id=one", "-lock-delay=0s", "db", "--", "sh", "-c", WORK];
@@ -133,6 +138,7 @@ fn a_leader_whose_session_ends_stops_its_command_and_is_elected_again() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn only_agents_that_allow_it_execute_remote_commands() {
     let agent = agent(&["-hcl=disable_remote_exec=false"]);
     let _other = Agent::start_as("n2", &["-bind=127.0.0.1", &format!("-join={}", agent.lan)]);

@@ -93,7 +93,7 @@ fn trust(server: &Agent, url: &str) -> Option<String> {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn a_careless_key_set_works_also_after_it_has_reused_the_id_of_a_key() {
     let (server, issuer) = (start("n1", &["-dev"]), Web::start());
     assert_eq!(trust(&server, &format!("http://{}", issuer.addr)), None);
@@ -108,7 +108,7 @@ fn a_careless_key_set_works_also_after_it_has_reused_the_id_of_a_key() {
 }
 
 #[test]
-#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
+#[ignore = "needs openssl: use .ci/run processes"]
 fn a_key_set_without_tls_needs_the_setting_that_the_error_names() {
     let (issuer, (key, jwt)) = (Web::start(), issue("1"));
     issuer.answer("200 OK", &json!({ "keys": [key] }).to_string());
@@ -133,6 +133,7 @@ fn a_key_set_without_tls_needs_the_setting_that_the_error_names() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_selector_asks_whether_the_jwt_has_a_mapped_claim() {
     let (server, _) = cluster();
     let mut method: Value = server.get("/v1/acl/auth-method/m").text().parse().unwrap();
@@ -151,6 +152,7 @@ fn a_selector_asks_whether_the_jwt_has_a_mapped_claim() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_login_gets_an_existing_role_until_its_auth_method_is_deleted() {
     let (server, client) = cluster();
     assert_eq!(login(&client, JWT), Err(403));
@@ -166,6 +168,7 @@ fn a_login_gets_an_existing_role_until_its_auth_method_is_deleted() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn each_request_has_two_audit_records_with_its_accessor() {
     let (server, client) = cluster();
     run(&client, "acl role create -name web -policy-name p");
@@ -213,6 +216,7 @@ fn each_request_has_two_audit_records_with_its_accessor() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn only_a_management_token_gets_the_credential_of_a_kubernetes_auth_method() {
     let server = start("n1", &["-dev"]);
     let [api, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());

@@ -1,4 +1,6 @@
 //! Tests of the binary as a process. They are one program, so that they wait for their agents concurrently.
+//!
+//! Plain `cargo test` runs only a few of them. `docs/testing.md` says how to mark a new one.
 
 #![allow(clippy::unwrap_used)]
 

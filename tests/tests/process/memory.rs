@@ -234,6 +234,7 @@ fn used_mib(agent: &Agent, purpose: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn no_flood_ends_an_agent_or_stops_small_requests() {
     check_flood(Datacenter::start_with(Mode::Secure, |it| {
         configure_flood(it, Agent::limit_memory)
@@ -242,7 +243,7 @@ fn no_flood_ends_an_agent_or_stops_small_requests() {
 
 /// A control group also counts the cache of files and the buffers of sockets, and the heap has no fixed size.
 #[test]
-#[cfg_attr(lacks = "docker", ignore = "needs a Docker engine and busybox-static")]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn no_flood_ends_an_agent_in_a_container_or_stops_small_requests() {
     let all = Datacenter::start_with(Mode::Secure, |it| configure_flood(it, Agent::use_container));
     assert!(
@@ -325,6 +326,7 @@ fn check_flood(mut all: Datacenter) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
     let small = "-hcl=limits { requests_max_size = 20000000 }";
     let server = Agent::start_server("n1", "dc1", &[small]);
@@ -354,6 +356,7 @@ fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
 
 /// Without a quota, the state takes the memory that the watchers had when they were admitted.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
     let limits = "-hcl=limits { http_max_conns_per_client = 0, state_max_size = 0 }";
     let mut server = Agent::prepare(&["-dev", limits]);
@@ -388,6 +391,7 @@ fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn short_bodies_with_many_values_end_no_client_agent() {
     let mut all = Datacenter::start_with(Mode::Secure, configure);
     let body = json!({ "Name": "web", "Checks": vec![json!({ "TTL": "1h" }); 990] }).to_string();
@@ -405,6 +409,7 @@ fn short_bodies_with_many_values_end_no_client_agent() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn short_bodies_and_long_targets_count_while_they_wait_for_frozen_servers() {
     let all = Datacenter::start_with(Mode::Secure, configure);
     let (client, token) = (&all.client, all.client.token.as_ref().unwrap());
@@ -424,6 +429,7 @@ fn short_bodies_and_long_targets_count_while_they_wait_for_frozen_servers() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn paused_uploads_give_their_connections_to_other_clients() {
     let limits = "-hcl=limits { http_max_conns_per_client = 0, requests_max_size = 1000000 }";
     let server = Agent::start_server("n1", "dc1", &[limits]);
@@ -440,6 +446,7 @@ fn paused_uploads_give_their_connections_to_other_clients() {
 
 /// JSON needs six bytes for each of these characters.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_list_of_the_agent_that_cannot_fit_is_refused() {
     let all = Datacenter::start_with(Mode::Secure, |agent| {
         configure(agent);
@@ -473,6 +480,7 @@ fn a_list_of_the_agent_that_cannot_fit_is_refused() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn tokens_share_the_memory_of_their_large_policies() {
     let all = Datacenter::start(Mode::Secure);
     let server = &all.servers[all.leader()];
@@ -512,7 +520,7 @@ fn tokens_share_the_memory_of_their_large_policies() {
 
 /// Large writes and restores keep the disk busy.
 #[test]
-#[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
+#[ignore = "needs strace, and the right to attach it: use .ci/run processes"]
 fn a_health_update_waits_for_a_busy_disk() {
     let mut server = Agent::durable();
     assert_eq!(server.put("/v1/agent/check/register", r#"{"Name":"a","TTL":"1h"}"#).status, 200);
@@ -527,7 +535,7 @@ fn a_health_update_waits_for_a_busy_disk() {
 
 /// The states have no key in common, and each fills the quota with values of one length.
 #[test]
-#[ignore = "needs an optimised TRIBUNE_BINARY"]
+#[ignore = "needs a release build: use tests/check-release load"]
 fn a_restore_that_fits_the_quota_ends_no_server() {
     let mut all = Datacenter::start_with(Mode::Secure, configure);
     let leader = &all.servers[all.leader()];

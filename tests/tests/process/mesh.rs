@@ -16,6 +16,7 @@ fn get(agent: &Agent, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn of_concurrent_writes_of_an_entry_only_the_intentions_of_one_remain() {
     let cluster = Cluster::start(3);
     let write_all = |query: &str, round: usize| {
@@ -42,6 +43,7 @@ fn of_concurrent_writes_of_an_entry_only_the_intentions_of_one_remain() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_entry_of_the_configuration_creates_intentions_whose_deletion_changes_its_index() {
     let entry = r#"kind = "service-intentions" name = "db"
         sources = [{ name = "web" action = "allow" }, { name = "*" action = "deny" }]"#;
@@ -62,6 +64,7 @@ fn an_entry_of_the_configuration_creates_intentions_whose_deletion_changes_its_i
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn usage_counts_the_instances_of_applications_and_of_the_mesh() {
     let agent = Agent::dev();
     agent.put(

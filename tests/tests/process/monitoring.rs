@@ -20,6 +20,7 @@ fn metrics(agent: &Agent) -> String {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_diagnosis_names_stopped_servers_with_and_without_a_quorum() {
     let mut cluster = Cluster::start(3);
     // Only an agent without a disk is healthy on every machine.
@@ -31,6 +32,7 @@ fn the_diagnosis_names_stopped_servers_with_and_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_lasting_problem_is_in_the_log_the_metrics_and_the_web_interface() {
     let agent = Agent::start(&["-dev", "-hcl=backup { directory = \"/dev/null/a\" }"]);
     let series =
@@ -42,6 +44,7 @@ fn a_lasting_problem_is_in_the_log_the_metrics_and_the_web_interface() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
     let agent = Agent::durable();
     agent.put("/v1/kv/a", "b");
@@ -62,6 +65,7 @@ fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn statsd_gets_the_metrics_that_pass_the_filter() {
     let (statsd, mut buf) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 1_500]);
     statsd.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -74,6 +78,7 @@ fn statsd_gets_the_metrics_that_pass_the_filter() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_log_file_has_the_reason_why_the_agent_did_not_start() {
     let mut agent = Agent::prepare(&["-dev", "-pid-file=/dev/null/a"]);
     agent.add_argument(format!("-log-file={}/", agent.dir().display()));
@@ -87,6 +92,7 @@ fn the_log_file_has_the_reason_why_the_agent_did_not_start() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_debug_bundle_has_the_configuration_without_its_secrets() {
     let key = "-encrypt=5ec2e700AAAAAAAAAAAAAA==";
     let others = r#"-hcl=acl { tokens { agent = "5ec2e700" } }
@@ -109,6 +115,7 @@ fn a_debug_bundle_has_the_configuration_without_its_secrets() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_diagnosis_says_why_an_agent_cannot_join() {
     let allow = |it| format!("-serf-lan-allowed-cidrs={it}.0.0.0/8");
     for (network, datacenter, text) in [(127, "dc2", "dc2"), (10, "dc1", "allowed_cidrs")] {

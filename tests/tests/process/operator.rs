@@ -3,6 +3,7 @@
 use tribune_tests::agent::{Agent, eventually};
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_that_waits_for_others_logs_which_servers_it_can_reach() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap-expect=3", "-bind=127.0.0.1"]);
     agent.spawn();
@@ -11,6 +12,7 @@ fn a_server_that_waits_for_others_logs_which_servers_it_can_reach() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_logs_that_it_has_no_server_and_which_servers_join() {
     let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1"]);
     client.spawn();
@@ -28,6 +30,7 @@ fn a_client_agent_logs_that_it_has_no_server_and_which_servers_join() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_signal_prints_statistics_and_others_are_ignored() {
     let mut agent = Agent::dev();
     for signal in ["USR2", "ALRM", "PROF", "USR1"] {
@@ -39,6 +42,7 @@ fn a_signal_prints_statistics_and_others_are_ignored() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_service_stays_when_the_engine_of_its_docker_check_is_unreachable() {
     let mut agent = Agent::prepare(&["-dev"]);
     let file = agent.dir().join("web.hcl");

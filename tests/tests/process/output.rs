@@ -9,6 +9,7 @@ use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Running;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn control_characters_in_names_reach_no_terminal() {
     let agent = Agent::dev();
     let text = "a\x1b[2J\nforged\u{9b}";
@@ -35,6 +36,7 @@ fn control_characters_in_names_reach_no_terminal() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_output_that_is_not_read_stops_nothing() {
     let agent = Agent::prepare(&["-dev"]);
     let mut running =

@@ -5,7 +5,10 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::{dns, in_both_modes};
 
-in_both_modes!(an_agent_that_leaves_is_removed_without_becoming_critical);
+in_both_modes!(
+    #[ignore = "use .ci/run processes"]
+    an_agent_that_leaves_is_removed_without_becoming_critical,
+);
 
 /// Returns the names and the status numbers of the members that `agent` knows.
 fn members(agent: &Agent) -> Vec<(String, u64)> {
@@ -38,6 +41,7 @@ fn register(agent: &Agent) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_registered_service_is_found_at_every_agent() {
     let datacenter = Datacenter::start(Mode::Open);
     let second = datacenter.add_client("c2");
@@ -60,6 +64,7 @@ fn a_registered_service_is_found_at_every_agent() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_service_is_found_only_while_its_agent_is_alive() {
     let mut datacenter = Datacenter::start(Mode::Open);
     register(&datacenter.client);
@@ -76,6 +81,7 @@ fn a_service_is_found_only_while_its_agent_is_alive() {
 
 /// The configuration of this client agent names only the first server, which is not running.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_restarted_agent_joins_members_that_it_has_stored() {
     let mut datacenter = Datacenter::start(Mode::Open);
     let snapshot = datacenter.client.data().join("serf/local.snapshot");
@@ -116,6 +122,7 @@ fn an_agent_that_leaves_is_removed_without_becoming_critical(mode: Mode) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn services_are_kept_when_all_servers_restart() {
     let mut datacenter = Datacenter::start(Mode::Open);
     register(&datacenter.client);
@@ -139,6 +146,7 @@ fn services_are_kept_when_all_servers_restart() {
 
 /// The only server that the client agent knows is permanently gone, and another one has replaced it.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_without_other_members_joins_again() {
     let alone = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"];
     let mut first = Agent::prepare_as("n1", &alone);
@@ -155,6 +163,7 @@ fn an_agent_without_other_members_joins_again() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn force_leave_fails_only_for_an_unknown_name() {
     let agent = Agent::start_as("own", &["-dev"]);
     let status = |name| agent.put(&format!("/v1/agent/force-leave/{name}"), "").status;

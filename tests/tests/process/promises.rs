@@ -10,11 +10,17 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::{dns, in_both_modes};
 
 in_both_modes!(
+    #[ignore = "use .ci/run processes"]
     a_server_that_has_left_has_no_vote,
+    #[ignore = "use .ci/run processes"]
     a_server_that_cannot_leave_says_why_and_keeps_running,
+    #[ignore = "use .ci/run processes"]
     a_server_whose_vote_is_needed_cannot_be_removed,
+    #[ignore = "use .ci/run processes"]
     a_program_sees_its_own_writes,
+    #[ignore = "use .ci/run processes"]
     a_blocking_query_sees_a_change_after_its_server_was_removed,
+    #[ignore = "use .ci/run processes"]
     a_blocking_query_ends_within_its_wait_when_its_server_restarts,
 );
 

@@ -36,6 +36,7 @@ fn resolved(agent: &Agent, name: &str) -> (u8, u16, Option<u32>) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_query_is_answered_by_every_agent_over_http_and_dns() {
     let cluster = Cluster::start(3);
     let join = format!("-retry-join={}", cluster.servers[0].lan);
@@ -74,6 +75,7 @@ fn a_query_is_answered_by_every_agent_over_http_and_dns() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_query_is_kept_when_its_server_restarts() {
     let mut agent = Agent::durable();
     let kept = create(&agent, r#"{"Name":"kept","Service":{"Service":"consul"}}"#);
@@ -102,6 +104,7 @@ fn found_where(agent: &Agent, query: &str) -> (String, u64, Vec<String>) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_query_without_local_instances_fails_over_until_they_are_back() {
     let mut one = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join={}", one.lan);

@@ -5,6 +5,7 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_with_little_memory_refuses_growth_and_restarts() {
     let mut server = Agent::prepare(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"]);
     server.limit_memory(512 << 20);
@@ -34,6 +35,7 @@ fn a_server_with_little_memory_refuses_growth_and_restarts() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_cluster_warns_early_and_keeps_working_when_it_is_full() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
@@ -102,6 +104,7 @@ fn a_cluster_warns_early_and_keeps_working_when_it_is_full() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_backup_may_be_a_little_above_the_quota() {
     let source = Agent::dev();
     for n in 0..10 {

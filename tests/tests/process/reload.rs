@@ -56,6 +56,7 @@ impl Configured {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_reload_replaces_settings_services_and_watches() {
     let check = json!({ "id": "beat", "ttl": "1h" });
     let web = |port: u16| json!({ "name": "web", "port": port, "check": check });
@@ -105,6 +106,7 @@ fn a_reload_replaces_settings_services_and_watches() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_invalid_configuration_changes_nothing() {
     let valid = json!({ "service": { "name": "web", "port": 80 }, "node_meta": { "rack": "1" } });
     let it = Configured::start(&valid);
@@ -143,6 +145,7 @@ fn a_signal_triggers_a_reload() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_reload_sets_and_lifts_a_rate_limit() {
     let configured = Configured::start(&json!({}));
     for (mode, status) in [("enforcing", 503), ("permissive", 200)] {

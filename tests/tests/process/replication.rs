@@ -18,6 +18,7 @@ fn value(agent: &Agent, key: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn keys_are_replicated_after_restarts_of_both_sides() {
     let mut one = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join-wan={}", one.wan);
@@ -58,6 +59,7 @@ fn keys_are_replicated_after_restarts_of_both_sides() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_datacenter_cannot_replicate_from_itself() {
     let follow = r#"kv_replication { source_datacenter = "dc1" prefixes = [""] }"#;
     let mut agent = Agent::prepare(&["-dev", "-hcl", follow]);

@@ -17,31 +17,25 @@ fn run(script: &str, packages: &str) {
 }
 
 #[test]
-#[cfg_attr(any(lacks = "root", lacks = "moto"), ignore = "needs root, and moto in target/moto")]
+#[ignore = "needs root, and moto in target/moto: use .ci/run processes"]
 fn agents_join_by_tags_pods_and_srv_records() {
     run("clouds/join.py", "moto");
 }
 
 #[test]
-#[cfg_attr(any(lacks = "root", lacks = "python3"), ignore = "needs root and Python")]
+#[ignore = "needs root and Python: use .ci/run processes"]
 fn the_sync_follows_kubernetes_through_failures() {
     run("clouds/sync.py", "moto");
 }
 
 #[test]
-#[cfg_attr(
-    any(lacks = "root", lacks = "grpcio"),
-    ignore = "needs root, and grpcio in target/grpcio"
-)]
+#[ignore = "needs root, and grpcio in target/grpcio: use .ci/run processes"]
 fn grpc_follows_services_through_a_client_agent() {
     run("xds/grpcio.py", "grpcio");
 }
 
 #[test]
-#[cfg_attr(
-    any(lacks = "root", lacks = "python3", lacks = "envoy"),
-    ignore = "needs root, Python, and TRIBUNE_ENVOY_BINARY"
-)]
+#[ignore = "needs Envoy: use tests/check-release envoy"]
 fn envoy_follows_endpoints_through_a_client_agent() {
     run("xds/envoy.py", "grpcio");
 }

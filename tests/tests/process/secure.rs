@@ -19,6 +19,7 @@ fn lists(nodes: &str, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_printed_line_joins_a_machine_and_other_machines_get_in_at_no_port() {
     let mut founder = Founder::start();
     let mut client = founder.join_client("c1");
@@ -64,6 +65,7 @@ fn the_printed_line_joins_a_machine_and_other_machines_get_in_at_no_port() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_evicted_agent_neither_reaches_the_servers_nor_learns_the_next_gossip_key() {
     let founder = Founder::start();
     let [kept, evicted] = ["c1", "c2"].map(|it| founder.join_client(it));
@@ -80,6 +82,7 @@ fn an_evicted_agent_neither_reaches_the_servers_nor_learns_the_next_gossip_key()
 
 /// `c2` keeps the old key too. So it reads `c1`, and passes on its probes of the servers.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_that_has_missed_the_use_of_a_gossip_key_gets_it_beside_one_with_both_keys() {
     let all = Datacenter::start(Mode::Secure);
     let (server, first, second) = (&all.servers[0], &all.client, all.add_client("c2"));
@@ -107,6 +110,7 @@ fn a_client_agent_that_has_missed_the_use_of_a_gossip_key_gets_it_beside_one_wit
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_cluster_key_is_replaced_without_a_failed_request_or_a_lost_secret() {
     let founder = Founder::start();
     let invited = founder.cli("join-token create", &["-server", "-uses=1"]);

@@ -11,9 +11,13 @@ use crate::backup::lock;
 use crate::tls::text;
 
 in_both_modes!(
+    #[ignore = "use .ci/run processes"]
     three_servers_grow_to_five_and_leave_until_one_is_left,
+    #[ignore = "use .ci/run processes"]
     servers_replace_one_that_is_dead_and_one_that_has_lost_its_disk,
+    #[ignore = "use .ci/run processes"]
     one_survivor_recovers_with_peers_json_and_gets_new_peers,
+    #[ignore = "use .ci/run processes"]
     new_servers_restore_the_backup_of_lost_ones,
 );
 

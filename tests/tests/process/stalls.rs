@@ -13,10 +13,11 @@ use tribune_tests::network::Network;
 use tribune_tests::secure::secret;
 
 in_both_modes!(
-    #[cfg_attr(lacks = "root", ignore = "needs network namespaces")]
+    #[ignore = "needs network namespaces: use .ci/run processes"]
     a_server_that_stalls_keeps_its_vote_while_gossip_packets_are_lost,
-    #[cfg_attr(lacks = "root", ignore = "needs network namespaces")]
+    #[ignore = "needs network namespaces: use .ci/run processes"]
     a_server_catches_up_after_the_others_have_exchanged_their_addresses_without_it,
+    #[ignore = "use .ci/run processes"]
     heartbeats_that_have_waited_do_not_make_a_follower_current,
 );
 

@@ -36,6 +36,7 @@ fn spawn(agent: &mut Agent, settings: &str) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn three_servers_change_from_plain_to_tls_without_a_failed_request() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
@@ -76,6 +77,7 @@ fn three_servers_change_from_plain_to_tls_without_a_failed_request() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_with_only_https_runs_its_watches_and_keeps_its_certificate_after_a_bad_reload() {
     let (mut agent, ports) = (Agent::prepare(&["-dev"]), Ports::reserve());
     let (port, seen) = (ports.list()[0], agent.dir().join("seen"));
@@ -104,6 +106,7 @@ fn an_agent_with_only_https_runs_its_watches_and_keeps_its_certificate_after_a_b
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn with_auto_encrypt_a_client_agent_gets_a_certificate_for_a_token_that_may_write_its_node() {
     let acl = |tokens: &str| {
         format!(r#" acl {{ enabled = true default_policy = "deny" tokens {{ {tokens} }} }}"#)

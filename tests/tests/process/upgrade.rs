@@ -13,11 +13,13 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
 in_both_modes!(
+    #[ignore = "use .ci/run processes"]
     servers_are_restarted_under_load_without_a_failed_request,
-    #[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+    #[ignore = "needs an earlier release: use tests/check-release upgrades"]
     servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request,
-    #[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+    #[ignore = "needs an earlier release: use tests/check-release upgrades"]
     the_format_rises_after_the_upgrade_of_the_last_server,
+    #[ignore = "use .ci/run processes"]
     one_capped_server_keeps_the_format_until_its_cap_is_removed,
 );
 
@@ -62,7 +64,7 @@ fn the_format_rises_after_the_upgrade_of_the_last_server(mode: Mode) {
 }
 
 #[test]
-#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn the_old_build_refuses_a_directory_of_format_2_and_restores_its_backup() {
     let old = old_binary().unwrap();
     for settings in ["raft_snapshot_threshold = 9999", FREQUENT_SNAPSHOTS] {
@@ -91,7 +93,7 @@ fn the_old_build_refuses_a_directory_of_format_2_and_restores_its_backup() {
 }
 
 #[test]
-#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn writes_pass_between_datacenters_of_any_release_and_format() {
     let (old, mut agents) = (old_binary().unwrap(), Vec::<Agent>::new());
     let datacenters =
@@ -214,6 +216,7 @@ fn replace(server: &mut Agent, binary: &Path, loads: &[Load]) {
 
 /// With `TRIBUNE_OLD_BINARY`, `UPDATE_GOLDEN=1` records the directory again.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_starts_from_the_data_directory_of_the_oldest_supported_build() {
     const SERVER: [&str; 3] = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"];
     if let Some(old) = old_binary().filter(|_| tribune_golden::is_updating()) {

@@ -100,6 +100,7 @@ fn outlive(server: &mut Agent, [first, mut second, _witness]: [Agent; 3], token:
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn known_names_resolve_without_servers() {
     let mut server = Agent::durable();
     let clients = ["c1", "c2", "c3"].map(|it| client(it, &server, binary()));
@@ -107,6 +108,7 @@ fn known_names_resolve_without_servers() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn known_names_resolve_without_the_servers_of_a_secure_cluster() {
     let mut founder = Founder::start();
     let clients = ["c1", "c2", "c3"].map(|it| founder.join_client(it));
@@ -118,7 +120,7 @@ fn known_names_resolve_without_the_servers_of_a_secure_cluster() {
 }
 
 #[test]
-#[cfg_attr(lacks = "curl", ignore = "needs curl")]
+#[ignore = "needs curl: use .ci/run processes"]
 fn an_alias_leads_to_other_services_and_cache_control_limits_a_view() {
     let mut server = Agent::durable();
     let client = client("c1", &server, binary());
@@ -141,6 +143,7 @@ fn an_alias_leads_to_other_services_and_cache_control_limits_a_view() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacenter() {
     let mut all = Datacenter::start(Mode::Secure);
     let (client, token) = (&all.client, all.client.token.clone().unwrap());
@@ -211,6 +214,7 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_repeated_answer_follows_the_own_services_and_checks_of_the_agent() {
     let mut all = Datacenter::start(Mode::Secure);
     let (client, servers) = (&all.client, &mut all.cluster.servers);
@@ -255,6 +259,7 @@ fn a_repeated_answer_follows_the_own_services_and_checks_of_the_agent() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn repeated_aliases_checks_and_nodes_follow_the_agent_too() {
     let mut server = Agent::durable();
     let client = &client("c1", &server, binary());
@@ -296,6 +301,7 @@ fn hosts_of(name: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn what_the_servers_have_refused_or_reported_gone_does_not_return_in_an_outage() {
     let mut all = Datacenter::start(Mode::Secure);
     let (client, servers) = (&all.client, &mut all.cluster.servers);
@@ -339,6 +345,7 @@ fn what_the_servers_have_refused_or_reported_gone_does_not_return_in_an_outage()
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_prepared_query_follows_the_agent_while_its_server_has_no_leader() {
     let mut all = Datacenter::start(Mode::Secure);
     let survivor = all.server_of_client();
@@ -379,6 +386,7 @@ fn a_prepared_query_follows_the_agent_while_its_server_has_no_leader() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn rendered_answers_count_for_the_size_of_the_views() {
     let server = Agent::durable();
     let join = format!("-retry-join={}", server.lan);
@@ -400,7 +408,7 @@ fn rendered_answers_count_for_the_size_of_the_views() {
 }
 
 #[test]
-#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn agents_of_both_releases_look_up_at_servers_of_the_other_one() {
     let old = env::var("TRIBUNE_OLD_BINARY").unwrap();
     for (of_server, of_client) in [(Path::new(&old), binary()), (binary(), Path::new(&old))] {

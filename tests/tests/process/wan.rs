@@ -43,6 +43,7 @@ fn rcode(agent: &Agent, name: &str) -> u8 {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_service_of_one_datacenter_is_found_in_the_other() {
     let all = Datacenters::start();
     let registered = all.two.put("/v1/agent/service/register", r#"{"Name":"web","Port":80}"#);
@@ -77,6 +78,7 @@ fn a_service_of_one_datacenter_is_found_in_the_other() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_blocking_query_returns_when_the_key_changes_in_another_datacenter() {
     let all = Datacenters::start();
     assert_eq!(all.client.put("/v1/kv/a?dc=dc2", "1").text(), "true");
@@ -92,6 +94,7 @@ fn a_blocking_query_returns_when_the_key_changes_in_another_datacenter() {
 
 /// The invariants MD-2 and MD-5 of the simulator limit how long these requests take.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_datacenter_works_while_the_other_is_down_and_finds_it_afterwards() {
     let mut all = Datacenters::start();
     all.two.kill();
@@ -119,6 +122,7 @@ fn a_datacenter_works_while_the_other_is_down_and_finds_it_afterwards() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn only_servers_with_the_gossip_key_join_the_wan_pool() {
     let key = "-encrypt=pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
     let all = Datacenters::start_with(&[key]);
@@ -152,6 +156,7 @@ fn only_servers_with_the_gossip_key_join_the_wan_pool() {
 
 /// The servers of `dc2` have a different address for clients in other datacenters.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn addresses_are_translated_for_clients_in_other_datacenters() {
     let all = Datacenters::start_with(&["-hcl=translate_wan_addrs = true"]);
     let body = r#"{"Datacenter":"dc2","Node":"x","Address":"10.0.0.1",
@@ -181,6 +186,7 @@ fn addresses_are_translated_for_clients_in_other_datacenters() {
 /// The second server of `dc1` has no WAN address in its configuration. The first server adds it to the WAN
 /// pool, and after a restart it rejoins on its own.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn every_server_of_a_datacenter_joins_the_wan_pool() {
     let mut all = Datacenters::start();
     let join = format!("-retry-join={}", all.one.lan);
@@ -199,6 +205,7 @@ fn every_server_of_a_datacenter_joins_the_wan_pool() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_repeats_its_last_answer_while_the_other_datacenter_or_its_own_server_is_down() {
     let Datacenters { mut one, client, mut two } = Datacenters::start();
     assert_eq!(two.put("/v1/agent/service/register", r#"{"Name":"db"}"#).status, 200);

@@ -13,6 +13,7 @@ use tribune_tests::child::clean_command;
 use tribune_tests::delivery::Running;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_handler_receives_every_change_of_a_key() {
     let agent = Agent::dev();
     let mut child = clean_command(binary());
@@ -35,6 +36,7 @@ fn a_handler_receives_every_change_of_a_key() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_handler_runs_again_after_the_agent_was_restarted() {
     let mut agent = Agent::durable();
     let mut child = clean_command(binary());
@@ -55,6 +57,7 @@ fn a_handler_runs_again_after_the_agent_was_restarted() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn configured_watches_run_programs_and_send_http_requests() {
     let (sender, requests) = mpsc::channel();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -123,6 +126,7 @@ fn configured_watches_run_programs_and_send_http_requests() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_agent_refuses_to_start_with_an_invalid_watch() {
     let mut agent = Agent::prepare(&["-dev"]);
     agent.add_argument("-hcl=watches = [{ type = \"zz\", args = [\"x\"] }]");
@@ -133,6 +137,7 @@ fn an_agent_refuses_to_start_with_an_invalid_watch() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_interrupt_ends_a_watch_with_success() {
     let agent = Agent::dev();
     let mut child = clean_command(binary());

@@ -12,32 +12,33 @@ use tribune_tests::agent::root;
 use page::{Block, Page};
 
 fn main() {
+    let mut arguments = Arguments::from_args();
     let mut tests = vec![
-        test(
-            "all_links_have_a_target",
-            cfg!(lacks = "mdbook").then_some("mdBook"),
-            link::check_all,
-        ),
-        test("skipped_blocks_are_counted", None, check_skipped),
+        test("skipped_blocks_are_counted", check_skipped),
+        slow_test(&arguments, "all_links_have_a_target", link::check_all),
     ];
     for page in Page::all() {
-        let missing = shell::missing_program(&page);
-        tests.push(test(&page.path.clone(), missing, move || shell::run(&page)));
+        tests.push(slow_test(&arguments, &page.path.clone(), move || shell::run(&page)));
     }
-    let mut arguments = Arguments::from_args();
     // Pages mostly wait, so more of them than processors can run at once, unless they share their ports.
     arguments.test_threads.get_or_insert_with(|| if shell::can_isolate() { 6 } else { 1 });
     libtest_mimic::run(&arguments, tests).exit();
 }
 
-fn test(name: &str, missing: Option<&'static str>, body: impl FnOnce() + Send + 'static) -> Trial {
-    Trial::ignorable_test(name, move || {
-        if let Some(program) = missing {
-            return Ok(Completion::ignored_with(format!("needs {program}")));
-        }
+fn test(name: &str, body: impl FnOnce() + Send + 'static) -> Trial {
+    Trial::test(name, move || {
         body();
-        Ok(Completion::Completed)
+        Ok(())
     })
+}
+
+/// Returns an ignored test. The library prints a reason only for a test that ignores itself when it runs.
+fn slow_test(arguments: &Arguments, name: &str, body: impl FnOnce() + Send + 'static) -> Trial {
+    if arguments.list || arguments.ignored || arguments.include_ignored {
+        test(name, body).with_ignored_flag(true)
+    } else {
+        Trial::ignorable_test(name, || Ok(Completion::ignored_with("use .ci/run processes")))
+    }
 }
 
 /// Compares the blocks that no test runs with a file, so that a reviewer sees each new one.

@@ -10,28 +10,6 @@ use tribune_tests::child::clean_command;
 
 use crate::page::{Block, Page};
 
-/// Returns a program that the page runs and this machine lacks.
-pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
-    let runs = |program: &str| {
-        page.blocks().iter().any(|block| match block {
-            Block::Commands(text) => {
-                [" ", "\"", ","].iter().any(|end| text.contains(&format!("{program}{end}")))
-            }
-            Block::Background(_) => READY.contains(program),
-            Block::Configuration(_) | Block::Skipped(_) | Block::Shown => false,
-        })
-    };
-    let programs = [
-        ("curl", cfg!(lacks = "curl")),
-        ("dig", cfg!(lacks = "dig")),
-        ("import grpc", cfg!(lacks = "grpcio")),
-        ("haproxy", cfg!(lacks = "haproxy")),
-        ("openssl", cfg!(lacks = "openssl")),
-        ("python3", cfg!(lacks = "python3")),
-    ];
-    programs.into_iter().find(|(program, lacks)| *lacks && runs(program)).map(|it| it.0)
-}
-
 /// Runs the blocks of a page in their order, in one shell.
 pub(crate) fn run(page: &Page) {
     // Stop at the first failing command, and print each command before its output.

@@ -10,7 +10,7 @@ const CLOSED: &str =
     r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
 
 #[test]
-#[cfg_attr(lacks = "axe", ignore = "needs Chromium and axe-core, which .ci/run installs")]
+#[ignore = "needs Chromium and axe-core: use .ci/run processes"]
 fn an_administrator_creates_a_token_with_which_a_user_signs_in() {
     let mut agent = Agent::prepare(&["-dev", CLOSED]);
     agent.spawn();

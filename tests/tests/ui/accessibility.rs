@@ -47,7 +47,7 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn pages_and_actions_work_without_javascript() {
     let (agent, pages) = pages();
     let browser = Browser::start(&agent, false);
@@ -64,7 +64,7 @@ fn pages_and_actions_work_without_javascript() {
 }
 
 #[test]
-#[cfg_attr(lacks = "axe", ignore = "needs Chromium and axe-core, which .ci/run installs")]
+#[ignore = "needs Chromium and axe-core: use .ci/run processes"]
 fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
     let (agent, pages) = pages();
     let browser = with_axe(&agent);

@@ -14,7 +14,7 @@ fn client(name: &str, datacenter: &str, server: &Agent) -> Agent {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_client_agent_changes_objects_of_another_datacenter() {
     let one = Agent::start_server("n1", "dc1", &[]);
     let mut two =
@@ -103,7 +103,7 @@ fn change_keys(browser: &Browser, server: &Agent) {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
@@ -141,7 +141,7 @@ fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_form_cannot_use_a_blocked_endpoint() {
     let blocked = r#"-hcl=http_config { block_endpoints = ["/v1/agent/maintenance"] }"#;
     let agent = Agent::start_as("n1", &["-dev", blocked]);

@@ -6,7 +6,7 @@ use tribune_tests::agent::Agent;
 use crate::browser::{Browser, ENTER};
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_user_switches_a_flag_sets_its_percentage_and_tries_a_context() {
     let agent = Agent::start(&["-dev", r#"-hcl=kv_history = [{ prefix = "flags/" }]"#]);
     let reason = || {
@@ -46,7 +46,7 @@ fn a_user_switches_a_flag_sets_its_percentage_and_tries_a_context() {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_page_of_the_invited_origin_polls_its_flags() {
     let (site, closed) = (Agent::dev(), Agent::dev());
     let header = format!(r#""Access-Control-Allow-Origin" = "http://{}""#, site.http);

@@ -35,7 +35,7 @@ fn lock(agent: &Agent) {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
     let mut agent = Agent::dev();
     let browser = Browser::start(&agent, true);
@@ -66,7 +66,7 @@ fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
 }
 
 #[test]
-#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
 fn a_value_that_two_users_edit_is_not_overwritten() {
     let agent = Agent::dev();
     for has_scripts in [true, false] {

@@ -4,6 +4,7 @@ use tribune_tests::delivery::Workplace;
 use tribune_tests::secure::Founder;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_token_gets_what_it_may_read_and_a_refusal_is_never_empty_data() {
     let founder = Founder::start_with(&["-hcl=acl { enable_key_list_policy = true }"]);
     let put = |path: &str, body: &str| {
@@ -58,6 +59,7 @@ fn a_token_gets_what_it_may_read_and_a_refusal_is_never_empty_data() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_hidden_list_inside_of_an_answer_fails_only_the_templates_that_use_it() {
     let founder = Founder::start();
     let node = r#"{"Node":"x","Address":"10.0.0.1","Service":{"Service":"web"}}"#;

@@ -14,6 +14,7 @@ use tribune_tests::delivery::Workplace;
 use tribune_tests::templates;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn templates_give_the_bytes_that_consul_template_gives() {
     let agent = Agent::dev();
     templates::prepare(|path, body| assert_eq!(agent.put(path, body).status, 200, "{path}"));
@@ -36,6 +37,7 @@ fn templates_give_the_bytes_that_consul_template_gives() {
 
 /// `TRANSACTIONS` sets their number.
 #[test]
+#[ignore = "use .ci/run processes"]
 fn no_file_shows_half_a_transaction() {
     let count = std::env::var("TRANSACTIONS").map_or(1_000, |it| it.parse().unwrap());
     let agent = Agent::dev();
@@ -83,6 +85,7 @@ fn no_file_shows_half_a_transaction() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_bad_value_leaves_the_old_file_and_runs_no_command() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -119,6 +122,7 @@ fn a_bad_value_leaves_the_old_file_and_runs_no_command() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_missing_key_is_named_and_a_shared_command_waits_for_all_its_files() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -137,6 +141,7 @@ fn a_missing_key_is_named_and_a_shared_command_waits_for_all_its_files() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn mistakes_are_refused_at_the_start_with_their_place() {
     let place = Workplace::new(([127, 0, 0, 1], 1).into());
     place.write("in", "a\n{{ if false }}\n{{ with secret \"x\" }}{{ end }}{{ end }}");
@@ -181,6 +186,7 @@ fn mistakes_are_refused_at_the_start_with_their_place() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn templates_and_values_keep_their_bytes_in_any_encoding() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -196,6 +202,7 @@ fn templates_and_values_keep_their_bytes_in_any_encoding() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_reload_reads_the_templates_again_and_keeps_them_after_a_mistake() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -217,6 +224,7 @@ fn a_reload_reads_the_templates_again_and_keeps_them_after_a_mistake() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn many_keys_and_services_are_followed_over_three_connections() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

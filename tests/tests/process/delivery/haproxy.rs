@@ -1,11 +1,11 @@
-//! `haproxy` as one line under `tribune template`, which is process 1.
+//! `haproxy` as one line under `tribune template`, which is process 1. `TRIBUNE_ROUNDS` sets the number of changes.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{env, fs, thread};
 
 use tribune_tests::agent::{Agent, binary, eventually};
 use tribune_tests::child::clean_command;
@@ -46,11 +46,7 @@ fn request(front: SocketAddr, path: &str) -> io::Result<TcpStream> {
 }
 
 /// Changes the file under load, twice in each round. Then one request is under way during SIGTERM.
-fn check(
-    changes: u32,
-    start: impl FnOnce(&Workplace) -> Command,
-    terminate: impl FnOnce(&Running),
-) {
+fn check(start: impl FnOnce(&Workplace) -> Command, terminate: impl FnOnce(&Running)) {
     let (agent, ports, back) =
         (Agent::dev(), Ports::reserve(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (place, front) =
@@ -75,7 +71,7 @@ fn check(
                 thread::sleep(Duration::from_millis(1));
             }
         });
-        for n in 1..=changes {
+        for n in 1..=env::var("TRIBUNE_ROUNDS").map_or(8, |it| it.parse::<u32>().unwrap()) {
             // Such a pair of changes would bring the second signal during the reload.
             agent.put("/v1/kv/n", "0");
             thread::sleep(Duration::from_millis(10 * u64::from(n % 8)));
@@ -94,7 +90,7 @@ fn check(
 }
 
 #[test]
-#[cfg_attr(any(lacks = "haproxy", lacks = "root"), ignore = "needs haproxy and namespaces")]
+#[ignore = "needs haproxy and namespaces: use .ci/run processes"]
 fn haproxy_in_a_namespace_loses_no_request() {
     let start = |place: &Workplace| {
         let mut command = clean_command("unshare");
@@ -102,16 +98,13 @@ fn haproxy_in_a_namespace_loses_no_request() {
         command.arg(binary()).current_dir(&place.dir);
         command
     };
-    check(8, start, |it| {
+    check(start, |it| {
         _ = output(clean_command("pkill").args(["-P", &it.child.id().to_string()]));
     });
 }
 
 #[test]
-#[cfg_attr(
-    any(lacks = "haproxy", lacks = "docker"),
-    ignore = "needs haproxy, a Docker engine and busybox-static"
-)]
+#[ignore = "needs haproxy, a Docker engine and busybox-static: use .ci/run processes"]
 fn haproxy_in_a_container_loses_no_request() {
     let engine = Docker::start();
     let (name, root) = (engine.named("proxy"), engine.dir().join("proxy"));
@@ -125,5 +118,5 @@ fn haproxy_in_a_container_loses_no_request() {
         command.args(["run", "--network=host", "--name", &name, &name]);
         command
     };
-    check(8, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
+    check(start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
 }

@@ -32,6 +32,7 @@ const REFUSED: &[[&str; 2]] = &[
 ];
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_settings_of_envconsul_give_its_variables() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -74,6 +75,7 @@ fn the_settings_of_envconsul_give_its_variables() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn folders_the_log_and_a_dry_run_are_those_of_consul_template() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -99,6 +101,7 @@ fn folders_the_log_and_a_dry_run_are_those_of_consul_template() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_file_about_the_own_node_stays_while_the_agent_restarts() {
     let server = Agent::dev();
     let join = format!("-join={}", server.lan);
@@ -121,7 +124,7 @@ fn a_file_about_the_own_node_stays_while_the_agent_restarts() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_template_follows_the_keys_of_consul() {
     let mut consul =
         Agent::prepare(&["-dev", "-hcl=disable_update_check = true, ports { grpc = -1 }"]);

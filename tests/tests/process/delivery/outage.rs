@@ -8,6 +8,7 @@ use tribune_tests::cluster::Cluster;
 use tribune_tests::delivery::Workplace;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn programs_start_from_the_last_good_copy_and_catch_up() {
     let mut agent = Agent::durable();
     let place = Workplace::new(agent.http);
@@ -44,6 +45,7 @@ fn programs_start_from_the_last_good_copy_and_catch_up() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_damaged_copy_is_named_and_replaced() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -57,6 +59,7 @@ fn a_damaged_copy_is_named_and_replaced() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn max_stale_lets_a_start_succeed_without_a_leader() {
     let mut cluster = Cluster::start(2);
     let (leader, follower) = (cluster.leader(), cluster.follower());

@@ -34,6 +34,7 @@ fn keys_become_variables_and_a_later_prefix_wins() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_change_restarts_the_program_unless_it_is_refused() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -62,6 +63,7 @@ fn a_change_restarts_the_program_unless_it_is_refused() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_program_starts_after_its_files_and_gets_signals() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -85,6 +87,7 @@ fn the_program_starts_after_its_files_and_gets_signals() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_program_that_ignores_its_signal_is_killed_with_its_children() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -98,7 +101,7 @@ fn a_program_that_ignores_its_signal_is_killed_with_its_children() {
 }
 
 #[test]
-#[cfg_attr(lacks = "root", ignore = "needs the privilege to create namespaces")]
+#[ignore = "needs the privilege to create namespaces: use .ci/run processes"]
 fn as_process_1_it_collects_orphans_and_passes_signals_and_the_exit_code() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

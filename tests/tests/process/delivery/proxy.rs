@@ -30,7 +30,7 @@ template {
 exec { command = ["nginx", "-e", "stderr", "-p", ".", "-c", "nginx.conf"], reload_signal = "SIGHUP" }"#;
 
 #[test]
-#[cfg_attr(lacks = "nginx", ignore = "needs nginx")]
+#[ignore = "needs nginx: use .ci/run processes"]
 fn nginx_serves_all_requests_while_instances_the_leader_and_a_value_fail() {
     let mut cluster = Cluster::start(3);
     let (leader, own) = (cluster.leader(), cluster.follower());

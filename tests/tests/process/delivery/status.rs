@@ -4,6 +4,7 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::delivery::Workplace;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_deployment_waits_for_all_instances_and_learns_of_a_failure() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

@@ -134,22 +134,19 @@ fn check_table(is_first: bool) {
 }
 
 #[test]
-#[cfg_attr(any(lacks = "python3", lacks = "script"), ignore = "needs python3 and script")]
+#[ignore = "needs python3 and script: use .ci/run processes"]
 fn each_form_of_a_program_gets_each_signal_once_drains_and_leaves_no_survivor() {
     check_table(false);
 }
 
 #[test]
-#[cfg_attr(
-    any(lacks = "python3", lacks = "script", lacks = "root"),
-    ignore = "needs python3, script and namespaces"
-)]
+#[ignore = "needs python3, script and namespaces: use .ci/run processes"]
 fn process_1_supervises_each_form_of_a_program_in_the_same_way() {
     check_table(true);
 }
 
 #[test]
-#[cfg_attr(lacks = "script", ignore = "needs script")]
+#[ignore = "needs script: use .ci/run processes"]
 fn ctrl_z_without_a_shell_freezes_nothing_and_ctrl_c_ends_the_program() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -163,6 +160,7 @@ fn ctrl_z_without_a_shell_freezes_nothing_and_ctrl_c_ends_the_program() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_command_outlasts_a_stop_and_stays_owed_until_it_succeeds() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -183,6 +181,7 @@ fn a_command_outlasts_a_stop_and_stays_owed_until_it_succeeds() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn commands_get_the_token_and_systemd_learns_when_all_files_exist() {
     let founder = Founder::start();
     let client = founder.join_client("client");
@@ -202,6 +201,7 @@ fn commands_get_the_token_and_systemd_learns_when_all_files_exist() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn without_signals_a_program_is_left_alone() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -218,7 +218,7 @@ fn without_signals_a_program_is_left_alone() {
 }
 
 #[test]
-#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+#[ignore = "needs python3: use .ci/run processes"]
 fn wrappers_and_traps_neither_double_a_signal_nor_cut_a_drain_short() {
     check_scripts(&[
         ("flock lock timeout 170 APP; echo next >> events", "INT", "stop drained ", Some(12)),
@@ -230,7 +230,7 @@ fn wrappers_and_traps_neither_double_a_signal_nor_cut_a_drain_short() {
 }
 
 #[test]
-#[cfg_attr(any(lacks = "python3", lacks = "root"), ignore = "needs python3 and root")]
+#[ignore = "needs python3 and root: use .ci/run processes"]
 fn signals_go_through_su_and_runuser() {
     check_scripts(&[
         ("exec runuser -u root -- APP", "TERM", "stop drained ", Some(3)),
@@ -265,6 +265,7 @@ fn check_scripts(cases: &[(&str, &str, &str, Option<i32>)]) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_deleted_key_outlasts_a_reload_and_an_empty_folder_name_lists_nothing() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
@@ -281,7 +282,7 @@ fn a_deleted_key_outlasts_a_reload_and_an_empty_folder_name_lists_nothing() {
 }
 
 #[test]
-#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+#[ignore = "needs python3: use .ci/run processes"]
 fn a_job_whose_shell_is_killed_ends_before_its_lock_is_free() {
     let agent = Agent::dev();
     for (line, signal) in [(". ./job", "KILL"), ("sh job; exit $?", "TERM")] {
@@ -305,7 +306,7 @@ fn a_job_whose_shell_is_killed_ends_before_its_lock_is_free() {
 }
 
 #[test]
-#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+#[ignore = "needs python3: use .ci/run processes"]
 fn a_trap_beside_a_logger_gets_the_stop_and_a_blocked_signal_is_logged() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

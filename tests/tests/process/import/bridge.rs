@@ -143,6 +143,7 @@ fn a_machine_changes_sides_under_its_own_name_and_back() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn hidden_rows_an_outage_and_a_crash_remove_nothing() {
     let (old, new) = (closed(), Agent::start_as("new", &["-dev"]));
     let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
@@ -179,6 +180,7 @@ fn hidden_rows_an_outage_and_a_crash_remove_nothing() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn external_nodes_become_permanent_and_keys_are_followed_in_parts() {
     let (old, new) = (Agent::start_as("old", &["-dev"]), Agent::start_as("new", &["-dev"]));
     for n in 0..6 {
@@ -210,6 +212,7 @@ fn external_nodes_become_permanent_and_keys_are_followed_in_parts() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_flags_of_the_bridge_name_what_they_need() {
     let target = Agent::prepare(&["-dev"]);
     let consul = format!("-consul={}", target.http);

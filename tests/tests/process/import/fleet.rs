@@ -113,7 +113,7 @@ fn resolve(dns: SocketAddr, is_over: &AtomicBool) -> (usize, Vec<String>) {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn ten_machines_move_and_two_move_back_without_an_empty_answer() {
     static IS_OVER: AtomicBool = AtomicBool::new(false);
     let servers = servers();
@@ -168,7 +168,7 @@ fn ten_machines_move_and_two_move_back_without_an_empty_answer() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn the_health_of_a_thousand_services_crosses_and_an_idle_bridge_writes_nothing() {
     let servers = servers();
     let set = |n: usize, status: &str| {

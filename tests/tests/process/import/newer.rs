@@ -59,6 +59,7 @@ fn save(target: &Agent, records: &[(u8, Value)]) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn objects_of_other_namespaces_and_peers_are_reported_and_replace_no_local_one() {
     let target = Agent::dev();
     let mut sources = vec![
@@ -103,6 +104,7 @@ fn objects_of_other_namespaces_and_peers_are_reported_and_replace_no_local_one()
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn fields_of_newer_releases_are_copied_once() {
     let target = Agent::dev();
     let socket = json!({ "ID": "a", "Service": "a", "SocketPath": "/run/a" });

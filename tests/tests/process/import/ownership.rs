@@ -37,7 +37,7 @@ fn deregister(agent: &Agent, node: &str) {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn an_imported_node_gets_its_failures_and_stays_deleted() {
     let [old, new] = &servers();
     for name in ["a", "b", "c", "d"] {
@@ -72,7 +72,7 @@ fn an_imported_node_gets_its_failures_and_stays_deleted() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn real_services_on_a_copy_stay_and_hide_no_other() {
     let [old, new] =
         &[CONSUL, TRIBUNE].map(|it| server(it, r#"service "vault" { policy = "deny" }"#, &[]));
@@ -103,7 +103,7 @@ fn real_services_on_a_copy_stay_and_hide_no_other() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn keys_follow_a_restored_snapshot() {
     let [old, new] = &servers();
     for n in 0..5 {
@@ -135,7 +135,7 @@ fn keys_follow_a_restored_snapshot() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn copies_without_a_source_are_adopted_and_wrong_clusters_are_refused() {
     let [old, new, third] = &[CONSUL, TRIBUNE, CONSUL].map(|it| server(it, "", &[]));
     register(old, "kept", "db", "passing");
@@ -163,7 +163,7 @@ fn copies_without_a_source_are_adopted_and_wrong_clusters_are_refused() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_write_limit_delays_copies_and_fails_none() {
     let limit = r#"-hcl=limits { request_limits { mode = "enforcing", write_rate = 10 } }"#;
     let (old, new) = (&server(CONSUL, "", &[]), &server(TRIBUNE, "", &[limit]));
@@ -174,7 +174,7 @@ fn a_write_limit_delays_copies_and_fails_none() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_new_spelling_a_new_name_and_the_status_of_an_oversized_row_cross() {
     let [old, new] = &servers();
     let _bridge = bridge(old, new, "");
@@ -212,7 +212,7 @@ fn a_new_spelling_a_new_name_and_the_status_of_an_oversized_row_cross() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_client_agent_of_a_secure_datacenter_tells_an_empty_copy_from_one_with_hidden_rows() {
     let (old, datacenter) = (&server(CONSUL, "", &[]), Datacenter::start(Mode::Secure));
     let new = &datacenter.client;
@@ -238,7 +238,7 @@ fn a_client_agent_of_a_secure_datacenter_tells_an_empty_copy_from_one_with_hidde
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn an_import_adopts_copies_with_their_checks_and_the_status_names_each_difference() {
     let [old, new] = &servers();
     let (bridge, nodes) = (bridge(old, new, ""), ["a", "b", "c", "d", "e", "f"]);
@@ -259,7 +259,7 @@ fn an_import_adopts_copies_with_their_checks_and_the_status_names_each_differenc
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_real_check_does_not_keep_a_copy_healthy() {
     let [old, new] = &servers();
     let bridge = bridge(old, new, "");
@@ -288,7 +288,7 @@ fn a_real_check_does_not_keep_a_copy_healthy() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn consul_as_the_target_gets_an_import_with_a_warning_and_no_bridge() {
     let [old, new] =
         &[CONSUL, TRIBUNE].map(|it| server(it, r#"agent "old" { policy = "deny" }"#, &[]));
@@ -314,7 +314,7 @@ fn consul_as_the_target_gets_an_import_with_a_warning_and_no_bridge() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_hidden_check_does_not_keep_a_copy_healthy() {
     let [old, new] =
         &[CONSUL, TRIBUNE].map(|it| server(it, r#"service "vault" { policy = "deny" }"#, &[]));
@@ -335,7 +335,7 @@ fn a_hidden_check_does_not_keep_a_copy_healthy() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn an_import_writes_a_failing_service_with_its_check_or_not_at_all() {
     let [old, new] = &servers();
     register(old, "x", "db", "critical");
@@ -357,7 +357,7 @@ fn an_import_writes_a_failing_service_with_its_check_or_not_at_all() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_service_of_tribune_stays_mirrored_after_consul_has_deleted_its_shared_node() {
     let [old, new] = &servers();
     let prune = as_root(old, "-only=catalog -prune");
@@ -380,7 +380,7 @@ fn a_service_of_tribune_stays_mirrored_after_consul_has_deleted_its_shared_node(
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_bridge_that_has_missed_an_import_revives_nothing() {
     for is_running in [false, true] {
         let [old, new] = &servers();
@@ -401,7 +401,7 @@ fn a_bridge_that_has_missed_an_import_revives_nothing() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn an_import_prunes_a_node_of_which_consul_has_only_a_copy() {
     let [old, new] = &servers();
     let prune = as_root(old, "-only=catalog -prune");
@@ -429,7 +429,7 @@ fn an_import_prunes_a_node_of_which_consul_has_only_a_copy() {
 }
 
 #[test]
-#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+#[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_service_never_gets_the_address_of_a_node_that_was_not_copied() {
     let [old, new] = &servers();
     register(old, "y", "web", "passing");

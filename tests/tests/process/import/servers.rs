@@ -47,6 +47,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn an_unreadable_tree_of_zookeeper_is_reported_and_its_copy_stays() {
     let (target, closed) = (Agent::dev(), Ports::reserve());
     let flags =
@@ -60,6 +61,7 @@ fn an_unreadable_tree_of_zookeeper_is_reported_and_its_copy_stays() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_refusal_of_etcds_gateway_names_its_remedy() {
     let (target, closed, etcd) = (Agent::dev(), Ports::reserve(), Web::start());
     let flags = format!("-etcd=http://127.0.0.1:{},http://{}", closed.list()[0], etcd.addr);
@@ -77,6 +79,7 @@ fn a_refusal_of_etcds_gateway_names_its_remedy() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_service_that_is_registered_during_the_read_arrives_with_its_check() {
     let (target, listener) = (Agent::dev(), TcpListener::bind("127.0.0.1:0").unwrap());
     let flags = format!("-consul={} -only=catalog", listener.local_addr().unwrap());

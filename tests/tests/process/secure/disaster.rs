@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_token_on_disk() {
     let mut founder = Founder::start();
     let [kept, _evicted] = ["c1", "c2"].map(|it| founder.join_client(it));
@@ -57,6 +58,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_that_restarts_at_once_with_an_empty_disk_waits_for_its_name() {
     let founder = Founder::start();
     let mut client = founder.join_client("c1");

@@ -35,6 +35,7 @@ fn damage_and_repair_key(server: &mut Agent, root: &str, key_file: &std::path::P
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn the_first_server_that_is_back_names_the_missing_ones_to_operators_only() {
     let flags = ["-server", "-secure", "-bootstrap-expect=3", IMPATIENT];
     let [mut first, mut second, mut third] = ["n1", "n2", "n3"].map(|it| prepare(it, &flags));
@@ -115,6 +116,7 @@ fn the_first_server_that_is_back_names_the_missing_ones_to_operators_only() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
 fn a_client_agent_shows_no_more_than_its_caller_may_see_and_names_its_own_faults() {
     let founder = Founder::start_with(&[r#"-hcl=backup { directory = "/proc/backups" }"#]);
     let recovery = r#"-hcl=acl { tokens { agent_recovery = "help" } }"#;

@@ -209,7 +209,8 @@ impl OwnWrite {
     /// Returns the pause before the next call. `None`: the client gets `result`.
     fn on_result(&mut self, wall: WallTime, result: &mut Result<Reply, Error>) -> Option<Duration> {
         self.tracking?;
-        let is_recent = wall <= self.began + INQUIRY_MAX / 2;
+        // This has room for the 30 seconds of a write, and for a clock that jumps ahead by a minute.
+        let is_recent = wall <= self.began + INQUIRY_MAX * 3 / 4;
         match (self.doubt.take(), &*result) {
             (None, Err(it @ (Error::LeadershipLost | Error::ServerLost | Error::Timeout))) => {
                 let repeats = self.original.repeats_entry_by_mistake()

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use tribune_api::http::Response;
 use tribune_base::id::{Index, SessionId};
-use tribune_state::{Entry, kv};
+use tribune_state::{Command, Entry, kv};
 
 use super::model::{self, Model, Row};
 use super::truth::CommittedEntry;
@@ -35,8 +35,8 @@ pub(crate) struct Kv {
     indexes: BTreeMap<(usize, u32, u8, &'static str), (Index, Index)>,
     /// Whether clocks differ by more than leases allow for, so that default reads may be stale.
     pub(super) drift_exceeded: bool,
-    /// Whether values are replicated from another datacenter, which may write each of them again.
-    pub(super) has_copies: bool,
+    /// The keys that are replicated from another datacenter, which may write each of their values again.
+    pub(super) replicated_prefix: Option<&'static str>,
     /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
     /// The number of answered reads.
@@ -136,7 +136,7 @@ impl Kv {
         committed: &CommittedEntry,
         entry: &Entry,
     ) {
-        if let Some(value) = model::value(entry).filter(|_| !self.has_copies) {
+        if let Some(value) = model::value(entry).filter(|_| !self.is_replicated(entry)) {
             report.require(self.model.write(&value).is_none(), "KV-2", || {
                 format!("the value {value:?} is written a second time at {}", committed.id)
             });
@@ -146,6 +146,13 @@ impl Kv {
         }
         let results = self.model.apply(committed, entry);
         conformance::check(report, committed, entry, &self.model.state, &results);
+    }
+
+    fn is_replicated(&self, entry: &Entry) -> bool {
+        let Some(prefix) = self.replicated_prefix else { return false };
+        entry.commands.iter().any(|it| {
+            matches!(it, Command::Kv(kv::Command::Set { key, .. }) if key.starts_with(prefix.as_bytes()))
+        })
     }
 
     /// Checks the index in a response about keys: it is not zero, and does not go back.

@@ -146,7 +146,7 @@ impl Oracles {
     /// `names` are the names of all nodes.
     pub(crate) fn new(plan: &Plan, names: &[String]) -> Self {
         let [primary, mut secondary] = [(); 2].map(|()| Oracle::new(plan, names));
-        secondary.kv.has_copies = true;
+        secondary.kv.replicated_prefix = plan.setup.replicated_prefix;
         Self { primary, secondary, first_secondary: plan.servers + plan.agents }
     }
 

@@ -98,7 +98,12 @@ impl Access {
     ) {
         let client = entry.author.as_ref().and_then(|it| it.address);
         if let Some(serial) = user_at(client) {
-            self.requests[serial].is_committed = true;
+            let request = &mut self.requests[serial];
+            let kind = ["writes of users", "writes of users in the secondary"][datacenter];
+            self.checks.require(!request.is_committed, ("KV-2", kind), || {
+                format!("{request} is committed a second time at {}", committed.id)
+            });
+            request.is_committed = true;
             let holds = self.is_permitted(&self.requests[serial], proposal);
             return self.checks.require(holds, ("AC-2", "entries of clients"), || {
                 format!(

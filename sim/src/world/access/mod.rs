@@ -7,7 +7,7 @@
 //! | `request`, `workload` | the requests of users, and how they are drawn |
 //! | `rules` | a naive model: the right response to a request in a state |
 //! | `responses` | AC-1, AC-3, AC-4, AC-9, AC-10, DN-1 and VW-3 |
-//! | `entries` | AC-2, AC-7, AC-8, and the expiry of tokens |
+//! | `entries` | AC-2, AC-7, AC-8, KV-2, and the expiry of tokens |
 //! | `secrets` | AC-5, and local tokens in messages |
 //! | `replication` | KR-1 and KR-2 |
 //! | `adversary` | AC-6 |

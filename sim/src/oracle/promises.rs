@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use tribune_api::http::Response;
+use tribune_api::http::{ReadMeta, Response};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 
@@ -30,6 +30,8 @@ pub(crate) struct Promises {
     before: BTreeMap<usize, Shown>,
     /// When each agent was last paused or resumed.
     paused: BTreeMap<usize, SimTime>,
+    /// The answers that servers have given although they were too far behind, each with its server's last pause.
+    late: Vec<(ReadMeta, SimTime)>,
     /// When a server last changed its mode of access control. It then verifies the tokens of waiting queries again.
     switched: SimTime,
 }
@@ -44,13 +46,13 @@ struct Shown {
 
 impl Promises {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (shown, before, paused, switched) = Default::default();
+        let (shown, before, paused, late, switched) = Default::default();
         let stretch = plan.knobs.stretch();
         let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
         let lag_max = VERIFY_MAX.max(plan.knobs.raft.election_timeout * 2)
             + plan.knobs.render_max
             + SWEEP_MAX;
-        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused, switched }
+        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused, late, switched }
     }
 
     pub(super) fn on_request(&mut self, request: &ClientRequest) {
@@ -83,12 +85,10 @@ impl Oracle {
         let Some(meta) = response.meta.filter(|_| is_read) else { return };
         shown.read = shown.read.max(meta.index);
         if request.action.mode() != Some(Mode::Stale) {
-            // The client of a client agent cannot know whether the server was paused.
-            let was_paused =
-                promises.paused.get(&request.server).is_some_and(|it| request.sent <= *it);
+            let was_paused = promises.late.iter().any(|it| it.0 == meta && request.sent <= it.1);
             // The answer has all writes from before the request, also if its server has only just caught up.
             let age = meta.last_contact.min(self.report.now.since(request.sent));
-            let holds = request.forwarded || was_paused || age <= promises.lag_max;
+            let holds = was_paused || age <= promises.lag_max;
             return self.report.require(holds, "BQ-6", || format!("{request:?} got {meta:?}"));
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.
@@ -108,6 +108,13 @@ impl Oracle {
                 )
             });
         }
+    }
+
+    /// Records an answer where it is rendered, because the client of a client agent cannot know its server.
+    pub(crate) fn on_answer_from(&mut self, server: usize, response: &Response) {
+        let Promises { lag_max, paused, late, .. } = &mut self.promises;
+        let meta = response.meta.filter(|it| *lag_max < it.last_contact);
+        late.extend(meta.zip(paused.get(&server).copied()));
     }
 
     pub(crate) const fn on_mode_switch(&mut self) {

@@ -27,6 +27,27 @@ fn services_of_client_agents_are_registered_and_found() {
     assert!(5 * seeds < changed && 5 * seeds < seen, "{changed} changes, {seen} queries");
 }
 
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_client_agent_continues_a_query_whose_server_no_leader_reaches() {
+    use tribune_base::bug::{self, Bug};
+    use tribune_sim::workload::{Mode, Op, Script, SessionOptions, WaitTime};
+
+    let watch = Action::Watch(0, Mode::Default, WaitTime { wait: SECONDS * 10, disconnects: None });
+    let ops = [(0, 3, Action::Get(0, Mode::Default)), (1, 0, watch)]
+        .map(|(serial, gap, action)| Op { serial, gap: SECONDS * gap, server: Some(3), action });
+    // The query waits at one of the servers.
+    let broken = (0..3).filter_map(|to| {
+        let mut plan = Plan::calm_with(0, 3, 1, SECONDS * 16);
+        let clog = |from| item(3_500, Fault::Clog { from, to, length: SECONDS * 12 });
+        plan.items = (0..3).map(clog).collect();
+        plan.scripts = vec![Script { ops: ops.into(), session: SessionOptions::default() }];
+        assert_eq!(run(&plan).history[1].observation.outcome, RequestOutcome::Read);
+        bug::with(Bug::K19, || tribune_sim::world::run(&plan, false).violation)
+    });
+    assert_eq!(broken.map(|it| it.id).collect::<Vec<_>>(), ["BQ-6"]);
+}
+
 #[test]
 fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
     for_each_seed(SEEDS, |seed| {

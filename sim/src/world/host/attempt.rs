@@ -219,6 +219,7 @@ impl World {
             _ => {}
         }
         it.attempt.finish(&mut response);
+        self.oracles.of(n).on_answer_from(n, &response);
         self.respond(n, sender, Ok(response));
     }
 }

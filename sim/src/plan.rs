@@ -295,7 +295,7 @@ pub enum Direction {
 /// A change of the members of the Raft group.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Change {
-    /// Makes the server a voter, whether or not it is a member.
+    /// Makes the server a voter, whether or not it is a member. A group of one admits it as a non-voter.
     AddVoter,
     /// Makes a non-voter a voter.
     Promote,

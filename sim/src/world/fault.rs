@@ -257,7 +257,13 @@ impl World {
             return;
         }
         let address = self.hosts[server].rpc_address();
+        let group = node.configuration();
         let change = match change {
+            // A single server keeps no receipts for its own writes. They are safe because it commits the admission of
+            // another server, and so all earlier entries, before that one gets a vote.
+            Change::AddVoter if group.members().count() == 1 && !group.is_member(id) => {
+                raft::Change::AddNonVoter { id, address }
+            }
             Change::AddVoter => raft::Change::AddVoter { id, address },
             Change::Promote => raft::Change::Promote(id),
             Change::Demote => raft::Change::Demote(id),

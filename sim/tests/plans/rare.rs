@@ -1,8 +1,8 @@
 //! Rare cases that an oracle has to accept, as written plans.
 
 use tribune_base::time::Duration;
-use tribune_sim::oracle::Outcome::{Done, Unknown};
-use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
+use tribune_sim::oracle::Outcome::{self, Done, Unknown};
+use tribune_sim::plan::{Change, Direction, Fault, Item, Plan, Target};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_state::kv_history::Rule;
 
@@ -48,7 +48,7 @@ fn a_write_may_stay_unknown_at_an_agent_that_has_lost_its_name() {
         item(5_500, isolate(3, Direction::Both, SECONDS * 9)),
         item(5_500, Fault::Move { down: SECONDS / 10 }),
     ];
-    assert_write_stays_unknown(plan, 3);
+    assert_eq!(outcome_of_write(plan, 3), Unknown);
 }
 
 /// The leader removes a server, but the confirmation does not reach that server. So it keeps running.
@@ -61,7 +61,20 @@ fn a_write_may_stay_unknown_at_a_removed_server() {
         item(4_700, Fault::Leave { target: Target::Host(2), down: SECONDS }),
         item(4_990, isolate(2, Direction::To, SECONDS * 6)),
     ];
-    assert_write_stays_unknown(plan, 2);
+    assert_eq!(outcome_of_write(plan, 2), Unknown);
+}
+
+#[test]
+fn a_single_server_finishes_a_write_although_an_unreachable_server_is_added() {
+    let mut plan = Plan::calm(0, 2, SECONDS * 12);
+    plan.items = vec![
+        item(3_500, Fault::Transfer { to: Some(0) }),
+        item(3_800, Fault::Leave { target: Target::Host(1), down: SECONDS * 6 }),
+        item(4_990, isolate(1, Direction::Both, SECONDS * 6)),
+        item(4_990, Fault::Stall { target: Target::Host(0), length: SECONDS / 2 }),
+        item(5_010, Fault::Change { change: Change::AddVoter, server: 1 }),
+    ];
+    assert_eq!(outcome_of_write(plan, 0), Done(true));
 }
 
 const fn isolate(host: usize, direction: Direction, length: Duration) -> Fault {
@@ -69,13 +82,13 @@ const fn isolate(host: usize, direction: Direction, length: Duration) -> Fault {
 }
 
 /// Runs a plan in which a write reaches `host` after five seconds.
-fn assert_write_stays_unknown(mut plan: Plan, host: u32) {
+fn outcome_of_write(mut plan: Plan, host: u32) -> Outcome {
     // With this serial number, the client waits as long as its agent.
     let ops = vec![Op { serial: 1, gap: SECONDS * 5, server: Some(host), action: Action::Set(0) }];
     plan.scripts = vec![Script { ops, session: SessionOptions::default() }];
     let outcome = run(&plan);
     let write = outcome.history.iter().min_by_key(|it| it.request.sent).expect("a write was sent");
-    assert_eq!(write.observation.outcome, Unknown);
+    write.observation.outcome
 }
 
 fn restore(millis: u64) -> Item {

@@ -10,7 +10,7 @@ use tribune_state::Format;
 
 use super::World;
 use crate::oracle::leaves_doubt;
-use crate::plan::{Change, Fault};
+use crate::plan::Fault;
 use crate::time::SimTime;
 
 /// When a write has arrived, by the clocks of its agent and by that of the world.
@@ -19,8 +19,6 @@ pub(super) struct Start {
     began: Instant,
     wall: WallTime,
     since: SimTime,
-    /// Whether the agent was the only server, which keeps no receipts for itself.
-    was_alone: bool,
 }
 
 impl World {
@@ -38,22 +36,17 @@ impl World {
             .iter()
             .all(|it| Format::SECOND <= it.truth.last().state.format());
         let (host, now) = (&self.hosts[n], self.hosts[n].shell.now);
-        let was_alone = host
-            .agent()
-            .filter(|_| host.is_server)
-            .is_some_and(|it| it.raft().configuration().members().count() == 1);
         (is_logged && have_receipts && self.tracks_writes(n)).then(|| Start {
             began: now,
             wall: host.wall(now),
             since: self.now,
-            was_alone,
         })
     }
 
     pub(super) fn check_doubt(
         &mut self,
         n: usize,
-        Start { began, wall, since, was_alone }: Start,
+        Start { began, wall, since }: Start,
         request: &Request,
         result: &Result<Response, Error>,
     ) {
@@ -64,15 +57,11 @@ impl World {
         let faults = || self.plan.items.iter().filter(|it| (since..=self.now).contains(&it.at));
         let was_set = wall + Duration::from_mins(1) < self.hosts[n].wall(now)
             || faults().any(|it| matches!(it.what, Fault::Step { host, .. } if host == n));
-        // No request has this effect. A leader gives a vote only to a member whose admission it has committed, and
-        // with that all earlier writes.
-        let got_voter = was_alone
-            && faults().any(|it| matches!(it.what, Fault::Change { change: Change::AddVoter, .. }));
         let has_had_quorum = self.healed.contains(&n)
             && !self.has_lost_name(n)
             && !self.is_removed(n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
-        let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set || got_voter;
+        let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set;
         self.oracles.of(n).report.require(holds, "KV-4", || {
             format!(
                 "host {}: {request:?} ended after {:?} with {result:?}",

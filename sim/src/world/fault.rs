@@ -196,6 +196,9 @@ impl World {
 
     /// Sets the wall clock of a host.
     pub(super) fn set_clock(&mut self, n: usize, ahead_ms: i64) {
+        if self.hosts[n].ahead_ms + 60_000 < ahead_ms {
+            self.hosts[n].jumped = Some(self.now);
+        }
         self.hosts[n].ahead_ms = ahead_ms;
         if self.hosts[n].is_running() {
             self.step(n, |_| {});

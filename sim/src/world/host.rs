@@ -74,6 +74,8 @@ pub(super) struct Host {
     pub(super) offset: Duration,
     /// How far a fault has set the wall clock ahead.
     pub(super) ahead_ms: i64,
+    /// When the wall clock has last jumped ahead by more than a minute.
+    pub(super) jumped: Option<SimTime>,
     /// How often the agent has started.
     pub(super) incarnation: u32,
     pub(super) clock: Clock,
@@ -157,6 +159,7 @@ impl Host {
             started: SimTime(0),
             offset: choice.up_to(plan.setup.offset_max),
             ahead_ms: 0,
+            jumped: None,
             incarnation: 0,
             clock: Clock::start(SimTime::default(), rate),
             agent: None,

@@ -77,6 +77,20 @@ fn a_single_server_finishes_a_write_although_an_unreachable_server_is_added() {
     assert_eq!(outcome_of_write(plan, 0), Done(true));
 }
 
+/// The write is lost on its way to a server, and its agent learns that ten seconds later.
+#[test]
+fn a_write_stays_unknown_only_if_the_clock_jumps_ahead_by_more_than_a_minute() {
+    for (ahead_ms, wanted) in [(-3_600_000, Done(true)), (3_600_000, Unknown), (60_000, Done(true))]
+    {
+        let mut plan = Plan::calm_with(0, 3, 1, SECONDS * 20);
+        plan.items = vec![
+            item(4_990, isolate(3, Direction::From, SECONDS * 10)),
+            item(5_500, Fault::Step { host: 3, ahead_ms }),
+        ];
+        assert_eq!(outcome_of_write(plan, 3), wanted, "{ahead_ms}");
+    }
+}
+
 const fn isolate(host: usize, direction: Direction, length: Duration) -> Fault {
     Fault::Isolate { target: Target::Host(host), direction, length }
 }

@@ -2,7 +2,7 @@
 
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::time::{Duration, Instant};
 use tribune_core::Agent;
 use tribune_core::rpc::Request;
 use tribune_gossip::{Member, Status};
@@ -10,14 +10,12 @@ use tribune_state::Format;
 
 use super::World;
 use crate::oracle::leaves_doubt;
-use crate::plan::Fault;
 use crate::time::SimTime;
 
-/// When a write has arrived, by the clocks of its agent and by that of the world.
+/// When a write has arrived, by the clock of its agent and by that of the world.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start {
     began: Instant,
-    wall: WallTime,
     since: SimTime,
 }
 
@@ -35,18 +33,14 @@ impl World {
         let have_receipts = datacenters[..=usize::from(self.plan.setup.secondary != 0)]
             .iter()
             .all(|it| Format::SECOND <= it.truth.last().state.format());
-        let (host, now) = (&self.hosts[n], self.hosts[n].shell.now);
-        (is_logged && have_receipts && self.tracks_writes(n)).then(|| Start {
-            began: now,
-            wall: host.wall(now),
-            since: self.now,
-        })
+        let start = Start { began: self.hosts[n].shell.now, since: self.now };
+        (is_logged && have_receipts && self.tracks_writes(n)).then_some(start)
     }
 
     pub(super) fn check_doubt(
         &mut self,
         n: usize,
-        Start { began, wall, since }: Start,
+        Start { began, since }: Start,
         request: &Request,
         result: &Result<Response, Error>,
     ) {
@@ -54,14 +48,12 @@ impl World {
             return;
         }
         let now = self.hosts[n].shell.now;
-        let faults = || self.plan.items.iter().filter(|it| (since..=self.now).contains(&it.at));
-        let was_set = wall + Duration::from_mins(1) < self.hosts[n].wall(now)
-            || faults().any(|it| matches!(it.what, Fault::Step { host, .. } if host == n));
+        let has_jumped = Some(since) <= self.hosts[n].jumped;
         let has_had_quorum = self.healed.contains(&n)
             && !self.has_lost_name(n)
             && !self.is_removed(n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
-        let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set;
+        let holds = began + WRITE_MAX <= now && !has_had_quorum || has_jumped;
         self.oracles.of(n).report.require(holds, "KV-4", || {
             format!(
                 "host {}: {request:?} ended after {:?} with {result:?}",

@@ -106,12 +106,13 @@ impl World {
         self.at(self.now + TICK, Self::tick);
     }
 
-    /// Sets all clocks ahead.
+    /// Sets all clocks ahead by hours.
     pub(in crate::world) fn age(&mut self, time: Duration) {
         self.secure().operator.age += time;
         self.note(Place::World, "age", time.as_secs(), || format!("{time:?}"));
         for n in 0..self.hosts.len() {
             self.hosts[n].offset += time;
+            self.hosts[n].jumped = Some(self.now);
             self.set_clock(n, self.hosts[n].ahead_ms);
         }
     }

@@ -104,6 +104,12 @@ impl Engine {
         self.events.push(Event { id: id(n), action, at: time(now) });
     }
 
+    /// Returns the container of an event, if that is a stop signal for its current run.
+    pub(super) fn stopped_by(&self, event: &Event) -> Option<&Container> {
+        let it = self.containers.get(event.id[1..].parse::<usize>().ok()?)?;
+        (event.action == Action::Signalled(15) && time(it.started) <= event.at).then_some(it)
+    }
+
     pub(super) fn list(&self) -> Vec<Listed> {
         let up = self.containers.iter().enumerate().filter(|it| it.1.is_up());
         up.map(|(n, _)| Listed { id: id(n), networks: Default::default() }).collect()

@@ -188,6 +188,9 @@ impl World {
             Step::Execute(Output::Engine(request)) => self.ask_engine(request),
             Step::Execute(output) => self.execute(output),
             Step::Deliver(report) => {
+                if let Report::Event(event) = &report {
+                    self.oracle.on_event(&self.engine, event);
+                }
                 self.agent.as_mut().expect("a crash ends its steps").on_engine(now, report);
             }
             Step::Check => {
@@ -230,6 +233,7 @@ impl World {
                 if self.queue.values().any(|it| matches!(it, Step::Execute(Output::Save { .. }))) {
                     self.oracle.on_lost_files();
                 }
+                self.oracle.on_crash();
                 (self.agent, self.connection) = (None, None);
                 self.queue.retain(|_, it| !matches!(it, Step::Execute(_) | Step::Deliver(_)));
             }

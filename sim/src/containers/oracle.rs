@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tribune_base::time::{Duration, Instant};
 use tribune_local::CatalogRows;
+use tribune_local::container::engine::Event;
 use tribune_state::Status;
 
 use super::Outcome;
@@ -19,6 +20,8 @@ pub(super) struct Oracle {
     /// The runs, by their ports, that were in the catalog, and those that passed there.
     registered: BTreeSet<u16>,
     passed: BTreeSet<u16>,
+    /// The runs whose stop signal has reached the agent since its start. No inspection shows a signal.
+    draining: BTreeSet<u16>,
 }
 
 /// The port of a container's service, and whether the service passes.
@@ -26,12 +29,21 @@ type Row = Option<(i64, bool)>;
 
 impl Oracle {
     pub(super) fn new(is_reliable: bool) -> Self {
-        let (outcome, registered, passed) = Default::default();
-        Self { outcome, is_reliable, last_fault: Instant::START, registered, passed }
+        let (outcome, registered, passed, draining) = Default::default();
+        Self { outcome, is_reliable, last_fault: Instant::START, registered, passed, draining }
     }
 
     pub(super) const fn on_fault(&mut self, now: Instant) {
         self.last_fault = now;
+    }
+
+    /// An event reaches the agent.
+    pub(super) fn on_event(&mut self, engine: &Engine, event: &Event) {
+        self.draining.extend(engine.stopped_by(event).map(|it| it.port));
+    }
+
+    pub(super) fn on_crash(&mut self) {
+        self.draining.clear();
     }
 
     /// The agent may restore statuses that are older than those in the catalog.
@@ -42,9 +54,9 @@ impl Oracle {
     /// CT-1: in the end, the catalog has exactly the containers of the engine's list.
     pub(super) fn check_end(&mut self, engine: &Engine, catalog: &CatalogRows) {
         for (n, it) in engine.containers.iter().enumerate() {
-            // The agent may have missed a stop signal.
+            let is_lost = !self.draining.contains(&it.port);
             let passes = it.is_healthy()
-                && (it.signalled.is_none() || row(catalog, n).is_some_and(|it| it.1));
+                && (it.signalled.is_none() || is_lost && row(catalog, n).is_some_and(|it| it.1));
             let (found, wanted) = (row(catalog, n), it.is_up().then(|| (it.port.into(), passes)));
             self.check("CT-1", found == wanted, || {
                 format!("in the end, c{n} has {found:?}: {it:?}")

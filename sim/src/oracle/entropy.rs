@@ -126,12 +126,8 @@ fn is_own(command: &Command, name: &str, id: NodeId, owns_name: bool) -> bool {
 }
 
 /// Compares an agent's node, services and checks with the catalog. Returns a description of the first
-/// difference, if there is one. The token of the services `revocable` may have lost its permission.
-pub(crate) fn problem(
-    state: &Snapshot,
-    local: &LocalServices,
-    revocable: &[&str],
-) -> Option<String> {
+/// difference, if there is one. The services `denied` are left out: their tokens may not write them.
+pub(crate) fn problem(state: &Snapshot, local: &LocalServices, denied: &[&str]) -> Option<String> {
     let (name, config) = (local.config().node.as_str(), local.config());
     let Some(node) = state.all().node(name).1 else {
         return Some(format!("the catalog lacks the node {name}"));
@@ -143,7 +139,7 @@ pub(crate) fn problem(
         ));
     }
     let services = state.all().node_services(name).1.map(|it| it.services).unwrap_or_default();
-    let is_compared = |it: &&Service| it.id != "consul" && !revocable.contains(&&*it.id);
+    let is_compared = |it: &&Service| it.id != "consul" && !denied.contains(&&*it.id);
     let theirs = services.into_iter().filter(is_compared);
     let theirs: Vec<_> = theirs.map(service).collect();
     let ours: Vec<_> = local.services().filter(is_compared).map(service).collect();

@@ -4,7 +4,6 @@ use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_raft as raft;
 
-use super::access::AGENT_SERVICES;
 use super::{Event, Host, World};
 use crate::oracle::{Observation, Outcome, detection, entropy};
 use crate::trace::Place;
@@ -196,9 +195,9 @@ impl World {
             if let Some(problem) = detection::problem(state, &host.name, is_healed) {
                 return Some(("CH-5", problem));
             }
-            let problem = match host.agent() {
+            let problem = match host.agent().map(tribune_core::Agent::local) {
                 _ if !is_healed => None,
-                Some(agent) => entropy::problem(state, agent.local(), &AGENT_SERVICES),
+                Some(local) => entropy::problem(state, local, &self.access.denied_services(local)),
                 None => Some(format!("{} is down", host.name)),
             };
             if let Some(problem) = problem {

@@ -36,8 +36,8 @@ use tribune_core::{Call, rpc};
 use tribune_state::Snapshot;
 
 use self::entries::Log;
-pub(super) use self::request::{AGENT_SERVICES, SCRIPT_ADDRESS, user_at};
 use self::request::{Action, Request, Token};
+pub(super) use self::request::{SCRIPT_ADDRESS, user_at};
 pub use self::search::{Summary, run, run_secure, swarm, swarm_of};
 pub(super) use self::security::Secure;
 pub use super::Check;

@@ -300,7 +300,7 @@ pub(super) const PREFIXES: [Name; 3] = ["p/", "p/a/", "p/a/b/"];
 pub(super) const SERVICES: [Name; 2] = ["wiki", "SQL"];
 
 /// The services that users register at agents.
-pub(in crate::world) const AGENT_SERVICES: [Name; 2] = ["worker", "mail"];
+pub(super) const AGENT_SERVICES: [Name; 2] = ["worker", "mail"];
 
 /// The nodes without an agent.
 pub(super) const NODES: [Name; 2] = ["e1", "E2"];

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use tribune_acl::Access::{self as Level, Deny, Read, Write};
 use tribune_base::id::Index;
+use tribune_local::LocalServices;
 use tribune_state::Snapshot;
 use tribune_state::acl::{Body, Kind, MANAGEMENT};
 
 use super::Access;
-use super::request::{Action, PREFIXES, QUERIES, Token, Verdict};
+use super::request::{Action, PREFIXES, QUERIES, Request, Token, Verdict};
 use crate::world::host::config::DATACENTERS;
 
 /// The circumstances of a decision.
@@ -121,6 +122,19 @@ impl Access {
             | Action::Define(_)
             | Action::Manage(_) => BTreeSet::new(),
         })
+    }
+
+    /// The services of an agent that were registered with a token which may not write them now.
+    pub(in crate::world) fn denied_services(&self, local: &LocalServices) -> Vec<&'static str> {
+        let denied = |request: &Request| {
+            let Action::RegisterAtAgent(name) = request.action else { return None };
+            local.service(name).filter(|it| it.port == request.number() as i64)?;
+            let mut cases = self.cases(request, self.indexes()[request.datacenter]);
+            cases
+                .any(|it| self.rules(it).is_none_or(|it| !it.permits(&request.action)))
+                .then_some(name)
+        };
+        self.requests.iter().filter_map(denied).collect()
     }
 
     /// The rules of the caller. `None`: its token does not exist.

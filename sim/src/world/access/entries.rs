@@ -6,7 +6,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Output;
 use tribune_state::acl::{self, Kind, Row};
-use tribune_state::{Command, Entry, Snapshot, catalog};
+use tribune_state::{Command, Entry, Snapshot, catalog, trust};
 
 use super::request::{AGENT_SERVICES, Action, NODES, PREFIXES, Request, Token, Verdict, user_at};
 use super::{Access, DELAY_MAX, TICK};
@@ -123,6 +123,7 @@ impl Access {
         }
         self.check_foreign_rows(datacenter, entry);
         for command in &entry.commands {
+            self.count_if_late(datacenter, command);
             if let Command::Catalog(catalog::Command::Register(it)) = command
                 && self.is_closed()
                 // The token of an agent without a certificate may register any service.
@@ -143,6 +144,23 @@ impl Access {
             } else if let Command::Acl(command) = command {
                 self.check_tokens(datacenter, command, proposal);
             }
+        }
+    }
+
+    /// Counts the commands that a rotation of the cluster key has overtaken.
+    fn count_if_late(&mut self, datacenter: usize, command: &Command) {
+        let before = self.last_states(datacenter)[0].all();
+        let Some(keys) = before.cluster_keys() else { return };
+        let is_rotating = keys.stage != trust::Stage::Stable;
+        if let Command::Trust(trust::Command::Confirm(late)) = command
+            && is_rotating
+            && !late.is_server
+            && late.version < keys.version
+            && before.holder(late.id).is_some_and(|it| it.holder.version == keys.version)
+        {
+            self.checks.count(("SE-5", "confirmations after a newer one"));
+        } else if matches!(command, Command::Acl(acl::Command::Reseal(_))) && !is_rotating {
+            self.checks.count(("SE-5", "secrets for a former key"));
         }
     }
 

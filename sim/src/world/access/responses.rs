@@ -280,10 +280,20 @@ impl Access {
             let Some(request) = user_at(Some(client)).map(|it| &self.requests[it]) else {
                 continue;
             };
-            let mut cases = self.cases(request, index).map(|it| Case { is_permissive, ..it });
             let expected = |case| self.expected(&request.action, case);
-            let is_unchanged = cases.any(|it| expected(it) == expected(Case { rules_at, ..it }));
-            self.checks.require(is_unchanged, ("AC-3", "parked readers"), || {
+            let is_unchanged = |index| {
+                let mut cases = self.cases(request, index).map(|it| Case { is_permissive, ..it });
+                cases.any(|it| expected(it) == expected(Case { rules_at, ..it }))
+            };
+            // A restore leaves the position in the log behind the index.
+            let position = agent.store().index();
+            let kind = if (rules_at..index).contains(&position) && !is_unchanged(position) {
+                "parked readers with restored permissions"
+            } else {
+                "parked readers"
+            };
+            let holds = is_unchanged(index);
+            self.checks.require(holds, ("AC-3", kind), || {
                 format!("{request} still waits at {index}, with its permissions of {rules_at}")
             });
         }

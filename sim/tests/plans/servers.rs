@@ -3,11 +3,12 @@
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome::{Done, Refused};
-use tribune_sim::plan::{Direction, Fault, Mode, Plan, Target};
+use tribune_sim::plan::{Direction, Errand, Fault, Item, Mode, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::trace::{Line, Place};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
-use tribune_sim::world::Outcome;
+use tribune_sim::world::{Check, Outcome};
+use tribune_state::kv_history::Rule;
 
 use super::{SECONDS, for_each_seed, item, run};
 
@@ -235,21 +236,54 @@ fn may_disconnect(action: Action) -> bool {
     action.wait_time().is_some_and(|it| it.disconnects.is_some())
 }
 
-/// In two seeds, a late request of a crashed agent confirms an older key. In the last, a token with a secret for the
-/// old key is committed after the rotation.
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
-    for seed in [4_591, 12_368, 4_937] {
-        run(&Plan::in_mode(Mode::Secure, seed, None, None));
-    }
+    let rotate = item(5_020, Fault::Errand(Errand::RotateClusterKey));
+    // A client agent's request waits at a paused server, while the agent confirms a newer key at another one.
+    let pause = item(5_020, Fault::Pause { target: Target::Host(1), length: SECONDS * 20 });
+    run_until(("SE-5", "confirmations after a newer one"), |seed| {
+        secure(Plan::calm_with(seed, 3, 1, SECONDS * 30), 0, &[rotate.clone(), pause.clone()])
+    });
+    // A follower's write with a secret for the old key is lost, and is sent again after the rotation.
+    let (direction, length) = (Direction::From, SECONDS / 100);
+    let cut = |n| item(5_002, Fault::Isolate { target: Target::Host(n), direction, length });
+    run_until(("SE-5", "secrets for a former key"), |seed| {
+        secure(Plan::calm(seed, 3, SECONDS * 12), 40, &[cut(1), cut(2), rotate.clone()])
+    });
 }
 
-/// A restarted server applies a change of a policy together with a restore that undoes it.
+/// A follower applies a change of permissions together with a restore that undoes it.
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn a_reader_may_keep_waiting_if_a_restore_brings_its_permissions_back() {
-    run(&Plan::in_mode(Mode::Secure, 760_700_195_531, None, None));
+    let faults = [
+        item(5_000, Fault::Clog { from: 0, to: 1, length: Duration::from_millis(600) }),
+        item(5_000, Fault::Restore { host: 0, age: 0, is_damaged: false }),
+    ];
+    run_until(("AC-3", "parked readers with restored permissions"), |seed| {
+        secure(Plan::calm(seed, 3, SECONDS * 7), 30, &faults)
+    });
+}
+
+/// Makes a plan secure. Its first server leads, and users send random requests after five seconds.
+fn secure(mut plan: Plan, requests: u64, faults: &[Item]) -> Plan {
+    (plan.setup.mode, plan.setup.has_users, plan.scripts) = (Mode::Secure, true, Vec::new());
+    // With any history, each entry names its user.
+    plan.knobs.history = Some(Rule { prefix: "unused/".into(), versions_max: 1, age_max: SECONDS });
+    plan.items = [&[item(3_000, Fault::Transfer { to: Some(0) })], faults].concat();
+    // A request is drawn from its time.
+    let request = |n| Item { at: SimTime(5_000_000_000 + n), what: Fault::Errand(Errand::Request) };
+    plan.items.extend((0..requests).map(request));
+    plan.items.sort_by_key(|it| it.at);
+    plan
+}
+
+/// Runs a plan with one seed after another, until a run has reached this case.
+#[track_caller]
+fn run_until(case: Check, plan: impl Fn(u64) -> Plan) {
+    let is_reached = (0..1_000).any(|seed| run(&plan(seed)).counts.contains_key(&case));
+    assert!(is_reached, "no seed reaches {case:?}");
 }
 
 const SEEDS: u64 = 10;

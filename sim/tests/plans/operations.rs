@@ -95,7 +95,7 @@ fn one_survivor_recovers_the_cluster() {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_plan_with_a_planted_bug_shrinks_to_its_operation_and_is_replayed() {
     use tribune_base::bug::{self, Bug};
     use tribune_sim::shrink::{self, ReducedPlan};

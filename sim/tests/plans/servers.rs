@@ -237,7 +237,7 @@ fn may_disconnect(action: Action) -> bool {
 }
 
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
     let rotate = item(5_020, Fault::Errand(Errand::RotateClusterKey));
     // A client agent's request waits at a paused server, while the agent confirms a newer key at another one.
@@ -255,7 +255,7 @@ fn late_entries_neither_stop_a_rotation_nor_lose_a_secret() {
 
 /// A follower applies a change of permissions together with a restore that undoes it.
 #[test]
-#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_reader_may_keep_waiting_if_a_restore_brings_its_permissions_back() {
     let faults = [
         item(5_000, Fault::Clog { from: 0, to: 1, length: Duration::from_millis(600) }),

@@ -62,6 +62,13 @@ fn the_data_directory_of_a_secure_server_opens() {
 }
 
 #[test]
+fn the_data_and_the_backup_of_release_0_1_3_open() {
+    start_and_compare(&mut unpack("1b9190da"));
+    start_and_compare(&mut unpack("1b9190da-secure"));
+    restore_and_compare("1b9190da");
+}
+
+#[test]
 fn the_backup_of_format_1_is_restored() {
     restore_and_compare("f699476");
 }

@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! TRIBUNE_RELEASE=REVISION TRIBUNE_OLD_BINARY=$(tests/build-old REVISION) \
-//!     cargo test -p tribune-tests --test process released::record -- --ignored
+//!     cargo test --test process released::record -- --ignored
 //! ```
 //!
 //! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure.

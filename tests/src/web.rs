@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
+use crate::ports::Ports;
+
 /// A web server that gives all requests the same response, at first with status 200. It stops when the value is
 /// dropped.
 #[derive(Debug)]
@@ -14,13 +16,16 @@ pub struct Web {
     pub addr: SocketAddr,
     response: Arc<Mutex<String>>,
     running: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
+    _ports: Ports,
 }
 
 impl Web {
     /// Starts the server on an unused port.
     pub fn start() -> Self {
-        let mut web =
-            Self { addr: ([127, 0, 0, 1], 0).into(), response: Arc::default(), running: None };
+        // An outgoing connection could take an ephemeral port while the server is stopped.
+        let ports = Ports::reserve();
+        let addr = ([127, 0, 0, 1], ports.list()[0]).into();
+        let mut web = Self { addr, response: Arc::default(), running: None, _ports: ports };
         web.answer("200 OK", "ok");
         web.restart();
         web
@@ -35,7 +40,6 @@ impl Web {
     /// Starts the server again on the same port.
     pub fn restart(&mut self) {
         let listener = TcpListener::bind(self.addr).expect("the port is unused");
-        self.addr = listener.local_addr().expect("the socket is bound");
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, response) = (Arc::clone(&stop), Arc::clone(&self.response));
         let thread = thread::spawn(move || {

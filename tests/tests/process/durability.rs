@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use tribune_tests::agent::Agent;
+use tribune_tests::agent::{Agent, eventually};
 
 /// Kills the agent repeatedly during concurrent writes. `TRIBUNE_KILLS` sets the number of times.
 #[test]
@@ -68,6 +68,30 @@ fn check(agent: &Agent, acknowledged: &[String]) {
         let row = rows.get(key.as_str()).unwrap_or_else(|| panic!("{key} is lost"));
         assert_eq!(row["CreateIndex"], row["ModifyIndex"], "{key} was applied twice");
     }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_log_stays_whole_when_the_size_of_its_segments_changes() {
+    let (mut agent, mut keys) = (Agent::durable(), Vec::new());
+    for mib in [1, 4, 3] {
+        agent.add_argument(format!("-hcl=raft_logstore {{ wal {{ segment_size_mb = {mib} }} }}"));
+        agent.kill();
+        agent.spawn();
+        agent.wait_until_ready();
+        eventually("a segment has the new size", || {
+            let key = keys.len().to_string();
+            assert_eq!(agent.put(&format!("/v1/kv/{key}"), vec![7; 400_000]).text(), "true");
+            keys.push(key);
+            let files = fs::read_dir(agent.data().join("raft/wal")).unwrap().flatten();
+            let mut segments = files.filter(|it| it.path().extension() == Some("wal".as_ref()));
+            segments.any(|it| it.metadata().is_ok_and(|it| it.len() == mib << 20))
+        });
+    }
+    agent.kill();
+    agent.spawn();
+    agent.wait_until_ready();
+    check(&agent, &keys);
 }
 
 #[test]

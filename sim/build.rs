@@ -1,4 +1,4 @@
-//! Tells the tests whether the build is unoptimised. Those of level B then take minutes, and are ignored.
+//! Tells the tests whether the build is unoptimised. The slow ones are then ignored.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -5,6 +5,7 @@
 use std::process::Command;
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_seed_gives_the_same_run_in_two_processes() {
     let sim = env!("CARGO_BIN_EXE_sim");
     let seeds = tribune_sim::depth::seeds(10).to_string();

@@ -49,6 +49,7 @@ fn a_client_agent_continues_a_query_whose_server_no_leader_reaches() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
     for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 20);
@@ -63,6 +64,7 @@ fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn an_isolated_client_agent_becomes_critical_and_recovers() {
     for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 60);
@@ -95,6 +97,7 @@ fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn two_agents_with_the_same_name_do_not_replace_each_other_repeatedly() {
     for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 3, SECONDS * 30);

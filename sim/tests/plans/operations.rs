@@ -36,6 +36,7 @@ fn a_leader_that_stops_leaves_no_write_without_an_outcome() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_server_gets_its_vote_again_after_a_leave_and_with_an_empty_disk() {
     let wipe = |keeps_id| (Fault::Wipe { target: LEADER, keeps_id, down: DOWN }, 1);
     let cases = [(Fault::Leave { target: LEADER, down: DOWN }, 0), wipe(true), wipe(false)];
@@ -77,6 +78,7 @@ fn a_client_agent_calls_servers_that_have_all_moved_within_seconds() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn only_an_intact_backup_is_restored() {
     for (seed, is_damaged) in (0..3).flat_map(|it| [(it, false), (it, true)]) {
         let outcome = play(seed, Fault::Restore { host: 3, age: 20, is_damaged });
@@ -86,6 +88,7 @@ fn only_an_intact_backup_is_restored() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn one_survivor_recovers_the_cluster() {
     for seed in 0..3 {
         let outcome = play(seed, Fault::Recover { survivors: [LEADER; 2], down: DOWN });

@@ -71,12 +71,11 @@ impl Sync {
             Self::Kubernetes(command) => command.run(&client, terminal),
             Self::Remove(Cluster { cluster, .. }) => {
                 let node = sync::node_name(cluster)?;
-                block_on(&runtime, sync::remove(api, &node))
-                    .map_err(|it| format!("Error: {it}"))?;
+                block_on(runtime, sync::remove(api, &node)).map_err(|it| format!("Error: {it}"))?;
                 terminal.line(format!("Removed the node {node}"));
                 Ok(())
             }
-            Self::Status(_) => print(&block_on(&runtime, sync::reports(api))?, terminal),
+            Self::Status(_) => print(&block_on(runtime, sync::reports(api))?, terminal),
         }
     }
 }

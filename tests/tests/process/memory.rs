@@ -237,7 +237,7 @@ fn used_mib(agent: &Agent, purpose: &str) -> u64 {
 #[ignore = "use .ci/run processes"]
 fn no_flood_ends_an_agent_or_stops_small_requests() {
     check_flood(Datacenter::start_with(Mode::Secure, |it| {
-        configure_flood(it, Agent::limit_memory)
+        configure_flood(it, Agent::limit_memory);
     }));
 }
 

@@ -164,7 +164,8 @@ mod tests {
             journal
                 .record(target.iter().map(|(id, it)| (id, vec![it.fingerprint])).collect())
                 .unwrap();
-            let may = Permissions { overwrite: true, prune: true, has_others: false };
+            let may =
+                Permissions { overwrite: true, prune: true, follow: false, has_others: false };
             let mut changes = Plan::new(&source, &target, &journal, may).changes;
             sort(&mut changes);
             let ends = [&target, &source].map(BTreeMap::from_iter);

@@ -68,6 +68,15 @@ pub(super) fn index(client: &Client, prefix: &str) -> Result<Option<u64>, String
     Ok(get(client, &format!("kv/{prefix}"), NAMES)?.index)
 }
 
+/// The node ids of the servers, as far as the token or a proxy shows them.
+pub(super) fn servers(client: &Client) -> Result<BTreeSet<String>, String> {
+    let reply = get(client, "catalog/service/consul", &[])?;
+    let is_outage = 500 <= reply.status;
+    let rows =
+        rows(Kind::Node, reply).or_else(|it| if is_outage { Err(it) } else { Ok(Vec::new()) })?;
+    Ok(rows.iter().map(|it| text(&it.1, "ID").to_owned()).filter(|it| !it.is_empty()).collect())
+}
+
 /// Whether the source has access control, and the token lacks the management policy.
 pub(super) fn has_weak_token(client: &Client) -> Result<bool, String> {
     let reply = get(client, "acl/token/self", &[])?;

@@ -21,6 +21,7 @@ mod http;
 mod journal;
 mod object;
 mod plan;
+mod rebuilt;
 mod report;
 mod scope;
 mod snapshot;
@@ -327,7 +328,7 @@ impl Importer<'_> {
         Ok(([source, target.map_err(target_error)?], None))
     }
 
-    /// Returns whether the target has accepted all changes.
+    /// Returns whether the target has accepted all changes, and the next pass can build on this one.
     fn pass(
         &mut self,
         part: Part,
@@ -335,28 +336,28 @@ impl Importer<'_> {
         terminal: &mut Terminal<'_>,
     ) -> Result<bool, String> {
         let Import { dry_run, follow, overwrite, prune, verbose, .. } = *self.flags;
-        let style = ProgressStyle::with_template("{msg:24} {wide_bar} {human_pos}/{human_len}");
-        let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
-        let bar = bar.with_finish(ProgressFinish::AndClear);
-        bar.set_message(format!("Comparing {part}"));
+        let bar = progress_bar(format!("Comparing {part}"));
         let ([source, target], scopes) = self.read(part, was_complete)?;
         let covers = |id: &Id| {
             let is_in = |all: &Vec<Scope>| all.iter().any(|it| it.contains(&id.name));
             id.kind.part() == part && scopes.as_ref().is_none_or(is_in)
         };
         if part == Part::Acl && target.is_empty() && !source.is_empty() {
-            return Err(
-                "The source has access control, but the target does not. Enable it there, \
-                        or choose other parts with -only"
-                    .to_owned(),
-            );
+            return Err(TARGET_IS_OPEN.to_owned());
         }
         let is_partial = self.source.has_hidden();
         self.report.partial.insert(part, is_partial);
         // An object that is hidden looks like one that was deleted.
         let prune = (prune || follow) && !is_partial;
-        let permissions = Permissions { overwrite, prune, has_others: scopes.is_some() };
+        let permissions = Permissions { overwrite, prune, follow, has_others: scopes.is_some() };
         let mut plan = Plan::new(&source, &target, &self.journal, permissions);
+        let is_emptied = part == Part::Kv && source.is_empty();
+        let is_idle = plan.changes.is_empty() && plan.settled.is_empty() && !is_emptied;
+        let warning = self.notice_rebuild(&source, is_idle)?;
+        if let Some(warning) = &warning {
+            bar.suspend(|| terminal.note(warning));
+            plan = Plan::new(&source, &target, &self.journal, permissions);
+        }
         let planned = plan.changes.len();
         if !dry_run {
             bar.set_message(format!("Copying {part}"));
@@ -389,8 +390,19 @@ impl Importer<'_> {
         if let Some(news) = self.report.add(part, &source, &plan, covers).filter(|_| !dry_run) {
             terminal.note(news);
         }
-        Ok(plan.changes.len() == planned)
+        Ok(plan.changes.len() == planned && warning.is_none())
     }
+}
+
+const TARGET_IS_OPEN: &str = "The source has access control, but the target does not. Enable it there, \
+    or choose other parts with -only";
+
+fn progress_bar(message: String) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg:24} {wide_bar} {human_pos}/{human_len}");
+    let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
+    let bar = bar.with_finish(ProgressFinish::AndClear);
+    bar.set_message(message);
+    bar
 }
 
 fn source_error(error: String) -> String {

@@ -239,6 +239,11 @@ pub(super) fn lacks(objects: &Objects, id: &Id) -> bool {
         .is_none_or(|it| id.kind.part() == Part::Catalog && is_mirrored(&it.body) && !it.is_held)
 }
 
+/// Whether the object exists. The bridge's rows and a blank anonymous token do not count.
+pub(super) fn shows(objects: &Objects, id: &Id) -> bool {
+    objects.get(id).is_some_and(|it| it.fingerprint.is_some())
+}
+
 /// Whether a row of the catalog has the mark of the bridge.
 pub(super) fn is_mirrored(row: &Value) -> bool {
     row["Meta"].get(COPY_MARK).is_some() || text(row, "Notes").starts_with(COPY_NOTE)

@@ -11,6 +11,8 @@ use super::object::{Fingerprint, Id, Kind, Object, Objects, Omission, Part, lack
 pub(super) struct Permissions {
     pub(super) overwrite: bool,
     pub(super) prune: bool,
+    /// With it, `overwrite` was given in advance, and confirms no loss of the source's data.
+    pub(super) follow: bool,
     /// The source has objects outside of this plan, so it does not look empty.
     pub(super) has_others: bool,
 }
@@ -118,6 +120,10 @@ impl<'a> Plan<'a> {
                     Some(Omission::Skipped("the source no longer has it. -prune deletes the copy"))
                 } else if is_below_hidden(id, source) {
                     Some(Omission::failed("the source hides the tree that it was in"))
+                } else if journal.is_stranded(id) && (may.follow || !may.overwrite) {
+                    Some(Omission::failed(
+                        "the source looks rebuilt, and lacks it. -prune -overwrite without -follow deletes the copy",
+                    ))
                 } else if source.is_empty() && can_be_hidden && !may.overwrite && !may.has_others {
                     Some(Omission::failed(
                         "the source looks empty. If it really is, -overwrite deletes the copy",
@@ -244,7 +250,7 @@ mod tests {
             &source,
             &target,
             &journal,
-            Permissions { overwrite: true, prune: true, has_others: false },
+            Permissions { overwrite: true, prune: true, follow: false, has_others: false },
         );
         plan.changes.iter().map(|it| format!("{} {}", it.verb(), it.id.name)).collect()
     }
@@ -293,7 +299,7 @@ mod tests {
                 &source,
                 &target,
                 &journal,
-                Permissions { overwrite: false, prune: true, has_others: false },
+                Permissions { overwrite: false, prune: true, follow: false, has_others: false },
             );
             assert_eq!(plan.changes.first().map(|it| it.verb()), want, "{case:?}");
         }

@@ -9,7 +9,8 @@ use tribune_client::command::client::Client;
 use tribune_client::command::target::Target;
 use tribune_client::command::terminal::{Terminal, describe};
 
-use super::object::{Id, Kind, Object, Objects, Omission, Part};
+use super::object::{Id, Kind, Object, Objects, Omission, Part, shows};
+use super::rebuilt::Lineage;
 use super::scope::{self, Scope};
 use super::{consul, etcd, snapshot, zookeeper};
 
@@ -68,8 +69,8 @@ pub(super) struct Source<'a> {
 
 enum System {
     Consul(Client),
-    /// The objects that have not been read yet.
-    Snapshot(Objects),
+    /// The objects that have not been read yet, and the ids that all objects get in the target.
+    Snapshot(Objects, Vec<Id>),
     Etcd(Servers),
     /// With the root of all paths.
     ZooKeeper(Servers, String),
@@ -127,9 +128,15 @@ impl<'a> Source<'a> {
             (None, Some(path), None, None) => {
                 let archive = fs::read(path).map_err(|it| describe(&it).into());
                 let objects = archive.and_then(|it| snapshot::read(&it));
-                System::Snapshot(
-                    objects.map_err(|it| format!("Error reading the snapshot {path}: {it}"))?,
-                )
+                let objects =
+                    objects.map_err(|it| format!("Error reading the snapshot {path}: {it}"))?;
+                let ids = objects.keys().filter(|it| shows(&objects, it));
+                let ids =
+                    ids.map(|it| {
+                        if it.kind == Kind::Key { flags.target_id(&it.name) } else { it.clone() }
+                    })
+                    .collect();
+                System::Snapshot(objects, ids)
             }
             (None, None, Some(address), None) => System::Etcd(flags.servers(address.split(','))?),
             (None, None, None, Some(address)) => {
@@ -148,7 +155,7 @@ impl<'a> Source<'a> {
                 let all = servers.clients.iter_mut().map(|it| it.api.headers.pop());
                 all.fold(None, Option::or).map(|it| it.1)
             }
-            System::Consul(_) | System::Snapshot(_) => None,
+            System::Consul(_) | System::Snapshot(..) => None,
         };
         Ok(Self { flags, system, credentials, known: BTreeMap::new() })
     }
@@ -159,7 +166,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn has(&self, part: Part) -> bool {
-        part == Part::Kv || matches!(self.system, System::Consul(_) | System::Snapshot(_))
+        part == Part::Kv || matches!(self.system, System::Consul(_) | System::Snapshot(..))
     }
 
     /// Whether the source may hide data without saying so, as Consul does before 1.11.
@@ -186,8 +193,50 @@ impl<'a> Source<'a> {
                 etcd::log_in(client, self.credentials.as_deref())?;
                 etcd::revision(client, prefix).map(Some)
             }),
-            System::Snapshot(_) | System::ZooKeeper(..) => Ok(None),
+            System::Snapshot(..) | System::ZooKeeper(..) => Ok(None),
         }
+    }
+
+    pub(super) fn lineage(&mut self, with_index: bool) -> Result<Lineage, String> {
+        let mut lineage = Lineage::default();
+        match &mut self.system {
+            System::Consul(client) => {
+                lineage.servers = aside(client, consul::servers)?;
+                if with_index && !lineage.servers.is_empty() {
+                    let index = aside(client, |it| consul::index(it, &self.flags.source_prefix))?;
+                    lineage.index = Some(index.unwrap_or(0));
+                }
+            }
+            System::Etcd(_) => {
+                lineage.revision = self.version(Part::Kv)?.and_then(|it| it.parse().ok())
+            }
+            System::Snapshot(..) | System::ZooKeeper(..) => {}
+        }
+        Ok(lineage)
+    }
+
+    /// Searches a part for an object that the current pass has not read, by its id in the target.
+    pub(super) fn shows_any(
+        &mut self,
+        part: Part,
+        is_wanted: impl Fn(&Id) -> bool,
+    ) -> Result<bool, String> {
+        let flags = self.flags;
+        Ok(match &mut self.system {
+            System::Consul(client) if part == Part::Kv => {
+                let names = aside(client, |it| consul::names(it, &flags.source_prefix))?;
+                names.iter().any(|it| is_wanted(&flags.target_id(it)))
+            }
+            System::Consul(client) => {
+                let objects = aside(client, |it| consul::read(it, part, ""))?;
+                objects.keys().any(|it| is_wanted(it) && shows(&objects, it))
+            }
+            System::Snapshot(_, ids) => {
+                ids.iter().any(|it| it.kind.part() == part && is_wanted(it))
+            }
+            // Each pass reads all their keys.
+            System::Etcd(_) | System::ZooKeeper(..) => false,
+        })
     }
 
     /// Reads a part. Keys have the names that they get in the target.
@@ -198,7 +247,7 @@ impl<'a> Source<'a> {
             |id: &Id| id.kind.part() == part && (part != Part::Kv || id.name.starts_with(prefix));
         let objects = match &mut self.system {
             System::Consul(client) => consul::read(client, part, prefix)?,
-            System::Snapshot(objects) => objects.extract_if(.., |id, _| is_wanted(id)).collect(),
+            System::Snapshot(objects, _) => objects.extract_if(.., |id, _| is_wanted(id)).collect(),
             System::Etcd(servers) => flags.keys(servers.ask(|client| {
                 etcd::log_in(client, credentials)?;
                 etcd::read(client, prefix)
@@ -233,6 +282,14 @@ impl<'a> Source<'a> {
     }
 }
 
+/// Reads something besides the current part. What Consul hides of it says nothing about that part.
+fn aside<T>(client: &mut Client, read: impl FnOnce(&Client) -> T) -> T {
+    let before = *client.has_hidden.get_mut();
+    let answer = read(client);
+    *client.has_hidden.get_mut() = before;
+    answer
+}
+
 impl SourceFlags {
     /// A client for `-consul`, if it is given.
     pub(super) fn consul(&self) -> Result<Option<Client>, String> {
@@ -255,6 +312,10 @@ impl SourceFlags {
     /// The prefix of all copied keys in the target.
     pub(super) fn target_prefix(&self) -> String {
         self.target_name(&self.source_prefix)
+    }
+
+    fn target_id(&self, key: &str) -> Id {
+        Id { kind: Kind::Key, name: self.target_name(key) }
     }
 
     fn target_name(&self, key: &str) -> String {

@@ -4,6 +4,7 @@ mod bridge;
 mod fleet;
 mod newer;
 mod ownership;
+mod rebuilt;
 mod servers;
 
 use std::fs;

@@ -34,7 +34,7 @@ impl World {
             .clusters
             .each_ref()
             .map(|it| it.catalog.nodes.get(name).map(objects).unwrap_or_default());
-        let may = Permissions { overwrite: false, prune: true, has_others: true };
+        let may = Permissions { overwrite: false, prune: true, follow: false, has_others: true };
         let mut journal = Journal::default();
         let changes = Plan::new(&source, &target, &journal, may).changes;
         journal

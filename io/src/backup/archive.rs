@@ -193,11 +193,11 @@ pub fn read(
     Ok(meta)
 }
 
-/// The index that an archive claims to have. This reads only its beginning.
-pub(super) fn index_of(input: impl Read) -> Option<u64> {
+/// The description in an archive, which is not verified. This reads only its beginning.
+pub(super) fn meta_of(input: impl Read) -> Option<Meta> {
     let mut archive = tar::Archive::new(GzDecoder::new(input));
     let json = read_up_to(archive.entries().ok()?.raw(true).next()?.ok()?, TEXT_LEN_MAX).ok()?;
-    serde_json::from_slice(&json).ok().map(|it: Meta| it.index)
+    serde_json::from_slice(&json).ok()
 }
 
 /// Reads an archive into memory, and checks all its rows.
@@ -246,12 +246,16 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn backup() -> Backup {
+        backup_at(2, 7)
+    }
+
+    pub(crate) fn backup_at(term: u64, index: u64) -> Backup {
         let mut store = Store::default();
         let set = kv::Command::Set { key: "colour".into(), value: "blue".into(), flags: 0 };
-        store.apply(Index(7), &set.into());
+        store.apply(Index(index), &set.into());
         Backup {
             state: store.snapshot(),
-            term: Term(2),
+            term: Term(term),
             time: WallTime(5_000),
             datacenter: "dc1".into(),
         }

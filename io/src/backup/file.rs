@@ -66,6 +66,7 @@ impl Schedule {
     }
 
     /// Stores a backup like [`save`], and then deletes the oldest ones and those that a crash left incomplete.
+    /// Unreadable files stay. So does the last backup of an earlier cluster, whose new name is logged.
     ///
     /// # Errors
     ///
@@ -75,21 +76,51 @@ impl Schedule {
         now: WallTime,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<(PathBuf, Meta)> {
+        self.save_and_warn(now, write, |text| tracing::warn!("{text}"))
+    }
+
+    /// Like [`save`](Self::save), for a command that has no log.
+    #[doc(hidden)]
+    pub fn save_and_warn(
+        &self,
+        now: WallTime,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+        warn: impl FnMut(String),
+    ) -> io::Result<(PathBuf, Meta)> {
         private::create_folder(&self.directory)?;
         let path = self.directory.join(format!("{}{}.{EXTENSION}", self.prefix(), now.0));
         let meta = save(&path, write)?;
-        let surplus = self.files(now, EXTENSION).into_iter().rev().skip(self.retain);
-        // A new cluster has yet to restore the backups that are ahead of it. A restore moves its index past them.
-        let is_ahead = |path: &Path| {
-            File::open(path).ok().and_then(archive::index_of).is_some_and(|it| meta.index < it)
-        };
-        for (_, path) in surplus
-            .filter(|it| self.retain != 0 && !is_ahead(&it.1))
-            .chain(self.files(now, TEMPORARY))
-        {
-            fs::remove_file(path)?;
+        if self.retain != 0 {
+            self.rotate(now, &meta, warn)?;
         }
+        self.files(now, TEMPORARY).into_iter().try_for_each(|it| fs::remove_file(it.1))?;
         Ok((path, meta))
+    }
+
+    /// Goes from old to new, so each backup is compared with its successor before that is deleted.
+    fn rotate(&self, now: WallTime, newest: &Meta, mut warn: impl FnMut(String)) -> io::Result<()> {
+        let mut files = [EXTENSION, KEPT].map(|it| self.files(now, it)).concat();
+        files.sort();
+        let read = |path: PathBuf| Some((archive::meta_of(File::open(&path).ok()?)?, path));
+        let files: Vec<_> = files.into_iter().filter_map(|it| read(it.1)).collect();
+        let surplus = files.iter().take(files.len().saturating_sub(self.retain));
+        for ((meta, path), (next, _)) in surplus.zip(files.iter().skip(1)) {
+            if path.extension().is_some_and(|it| it == KEPT) {
+                continue;
+            }
+            if next.index < meta.index || next.term < meta.term {
+                let kept = path.with_added_extension(KEPT);
+                fs::rename(path, &kept)?;
+                warn(format!(
+                    "{} looks like the last backup of an earlier cluster. It stays until you delete it",
+                    kept.display()
+                ));
+            } else if meta.index <= newest.index {
+                // A new cluster has yet to restore the backups that are ahead of it.
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
     }
 
     /// The files of this schedule, oldest first. Those from the future of a wrong clock are left out.
@@ -111,6 +142,7 @@ impl Schedule {
 }
 
 const EXTENSION: &str = "snap";
+const KEPT: &str = "kept";
 const TEMPORARY: &str = "unverified";
 
 #[test]
@@ -137,21 +169,44 @@ fn a_schedule_deletes_only_its_oldest_backups_and_only_after_a_success() {
 }
 
 #[test]
-fn an_empty_cluster_deletes_no_backup_of_its_predecessor() {
-    use tribune_api::plan::Context;
-
+fn the_last_backup_of_a_predecessor_stays_after_it_is_overtaken() {
     let temporary = tempfile::tempdir().unwrap();
     let (directory, interval) = (temporary.path().to_owned(), Duration::ZERO);
     let schedule = Schedule { directory, datacenter: "dc".into(), interval, retain: 1 };
-    let view = tribune_core::View::new(Context::new("dc", "n1").into());
-    let (empty, full) =
-        (archive::Backup::of(&view, tribune_base::time::Instant::START), archive::tests::backup());
-    let save = |now, backup: &archive::Backup| {
-        schedule.save(WallTime(now), |file| backup.write(file)).unwrap();
-        Vec::from_iter(schedule.files(WallTime(now), EXTENSION).iter().map(|it| it.0.0))
-    };
-    assert_eq!(
-        [save(1, &full), save(2, &empty), save(3, &empty), save(4, &full)],
-        [&[1][..], &[1, 2], &[1, 3], &[4]]
-    );
+    // The time, term and index of a backup, and the times of the regular and the kept files after it.
+    let steps: [(_, _, _, &[u64], &[u64]); 6] = [
+        (3, 2, 1, &[1, 3], &[2]),
+        (4, 2, 2, &[1, 4], &[2]),
+        (5, 2, 60, &[5], &[2]),
+        (6, 3, 60, &[6], &[2]),
+        (7, 2, 70, &[7], &[2, 6]),
+        (8, 2, 80, &[8], &[2, 6]),
+    ];
+    let (keeps_all, mut warnings) = (Schedule { retain: 0, ..schedule.clone() }, 0);
+    for now in [1, 2] {
+        keeps_all.save(WallTime(now), |file| archive::tests::backup_at(2, 50).write(file)).unwrap();
+    }
+    for (now, term, index, regular, kept) in steps {
+        let backup = archive::tests::backup_at(term, index);
+        schedule
+            .save_and_warn(WallTime(now), |file| backup.write(file), |_| warnings += 1)
+            .unwrap();
+        let times = |it| Vec::from_iter(schedule.files(WallTime(now), it).iter().map(|it| it.0.0));
+        assert_eq!([EXTENSION, KEPT].map(times), [regular, kept]);
+        assert_eq!(warnings, kept.len());
+    }
+}
+
+#[test]
+fn unreadable_files_are_neither_deleted_nor_counted() {
+    let temporary = tempfile::tempdir().unwrap();
+    let (directory, interval) = (temporary.path().to_owned(), Duration::ZERO);
+    std::os::unix::fs::symlink("unmounted", directory.join("tribune-dc-1.snap")).unwrap();
+    fs::write(directory.join("tribune-dc-4.snap"), "damaged").unwrap();
+    let schedule = Schedule { directory, datacenter: "dc".into(), interval, retain: 2 };
+    for now in [2, 3, 5] {
+        schedule.save(WallTime(now), |file| archive::tests::backup().write(file)).unwrap();
+    }
+    let left = schedule.files(WallTime(5), EXTENSION);
+    assert_eq!(Vec::from_iter(left.iter().map(|it| it.0.0)), [1, 3, 4, 5]);
 }

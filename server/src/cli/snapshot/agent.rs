@@ -63,7 +63,9 @@ impl Agent {
             terminal.line(format!("The next backup is due at {}", clock::wall() + remaining));
             sleep(remaining);
         }
-        let (path, meta) = schedule.save(clock::wall(), |file| download(client, file))?;
+        let warn = |text| terminal.note(format!("Warning: {text}."));
+        let (path, meta) =
+            schedule.save_and_warn(clock::wall(), |file| download(client, file), warn)?;
         terminal.line(format!("Saved and verified {} to index {}", path.display(), meta.index));
         Ok(())
     }

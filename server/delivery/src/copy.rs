@@ -14,8 +14,9 @@ use tribune_client::describe;
 
 use crate::data::{Answer, Data, Part};
 use crate::install::Destination;
+use crate::log::Level;
 use crate::source::{Place, What};
-use crate::template::rows::Row;
+use crate::template::rows::{Row, items};
 
 #[derive(Debug)]
 pub(crate) struct CopyFile {
@@ -76,9 +77,34 @@ impl CopyFile {
         let bytes = serde_json::to_vec(&stored).map_err(|it| failed(it.to_string()))?;
         let folder = DirBuilder::new().recursive(true).mode(0o700).create(path.with_file_name(""));
         folder.map_err(|it| failed(describe(&it)))?;
-        self.file.install(&bytes).await.map_err(failed)?;
+        self.file.keeps_backup = self.loses_all_keys(data);
+        if self.file.install(&bytes).await.map_err(failed)? && self.file.keeps_backup {
+            let path = path.display();
+            Level::Warn.log(format!(
+                "all keys that were read from a datacenter are gone. Their last good copy is now {path}.bak"
+            ));
+        }
         self.stored = data.clone();
         Ok(())
+    }
+
+    /// Whether the file has keys of a place of which `data` has none.
+    fn loses_all_keys(&self, data: &Data) -> bool {
+        let has_keys = |part: &Arc<Part>| {
+            part.answers
+                .iter()
+                .any(|(what, it)| what.path().is_some() && !items(&it.value).is_empty())
+        };
+        let loses = |old: &Data| {
+            data.0
+                .iter()
+                .any(|(place, new)| !has_keys(new) && old.0.get(place).is_some_and(has_keys))
+        };
+        if self.stored.0.is_empty() {
+            self.load().ok().flatten().is_some_and(|it| loses(&it.0))
+        } else {
+            loses(&self.stored) && self.file.path.exists()
+        }
     }
 }
 

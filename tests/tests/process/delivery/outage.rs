@@ -46,6 +46,27 @@ fn programs_start_from_the_last_good_copy_and_catch_up() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn the_copy_is_set_aside_when_all_keys_vanish() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let line = "env -once -cache-dir=cache -prefix=app/ true";
+    agent.put("/v1/kv/app/n", "1");
+    assert_eq!(place.run(line, &[]), (Some(0), String::new()));
+    let copy = fs::read_dir(place.dir.join("cache")).unwrap().next().unwrap().unwrap().path();
+    let (good, aside) = (fs::read(&copy).unwrap(), copy.with_added_extension("bak"));
+    agent.call("DELETE", "/v1/kv/app/n", b"");
+    let (code, log) = place.run(line, &[]);
+    assert!(code == Some(0) && log.contains(".json.bak"), "{log}");
+    for key in ["other", "app/new"] {
+        agent.put(&format!("/v1/kv/{key}"), "2");
+        assert_eq!(place.run(line, &[]), (Some(0), String::new()));
+    }
+    assert_eq!(fs::read(&aside).unwrap(), good);
+    assert_eq!(aside.metadata().unwrap().mode() & 0o777, 0o600);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_damaged_copy_is_named_and_replaced() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

@@ -91,6 +91,22 @@ fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_restore_warns_if_it_deletes_all_keys() {
+    let agent = Agent::dev();
+    let [empty, full] = ["empty", "full"].map(|it| agent.dir().join(it).display().to_string());
+    agent.run(&["snapshot", "save", &full]);
+    agent.call("DELETE", "/v1/kv/?recurse", b"");
+    agent.run(&["snapshot", "save", &empty]);
+    let warns = |file: &String| {
+        let output = agent.cli(&["snapshot", "restore", file]);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("the backup has no keys")
+    };
+    assert_eq!([&full, &full, &empty, &empty].map(warns), [false, false, true, false]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn the_leader_saves_backups_and_keeps_the_newest() {
     let dir = scratch();
     let block = format!("backup {{ directory = {dir:?} interval = \"1s\" retain = 2 }}");

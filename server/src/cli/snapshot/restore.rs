@@ -1,7 +1,7 @@
 //! `tribune snapshot restore`
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -11,6 +11,7 @@ use hyper::Method;
 use hyper::body::{Body, Frame};
 use tribune_api::snapshot::PATH;
 use tribune_client::blocking::block_on;
+use tribune_state::Store;
 use tribune_state::restore::{Difference, Part, preview};
 
 use super::{connect, download, load, open};
@@ -45,6 +46,17 @@ impl Restore {
             show(&preview(&load(&*current)?.1, &backup, &parts), terminal);
             return Ok(());
         }
+        if parts.contains(&Part::Kv)
+            && lacks_keys(&file).map_err(|it| format!("Error reading snapshot file: {it}"))?
+            && client
+                .get("/v1/kv/", &[("keys", ""), ("separator", "/")])
+                .and_then(Reply::json::<Vec<String>>)
+                .is_ok_and(|it| !it.is_empty())
+        {
+            terminal.note(
+                "Warning: the backup has no keys, so the restore deletes those of the cluster.",
+            );
+        }
         let query = self.only.as_deref().map(|it| ("only", it));
         let upload = client.api.upload(&Method::PUT, PATH, query.as_slice(), FileBody(file));
         let reply = block_on(&client.runtime, upload).and_then(Reply::ok);
@@ -57,6 +69,16 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+/// Whether the file is a backup without keys. A pipe or a large file is not read twice to find out.
+fn lacks_keys(mut file: &File) -> io::Result<bool> {
+    if !file.metadata().is_ok_and(|it| it.is_file() && it.len() <= 256 << 10) {
+        return Ok(false);
+    }
+    let backup = load(file);
+    file.rewind()?;
+    Ok(backup.is_ok_and(|it| preview(&Store::default().snapshot(), &it.1, &[Part::Kv]).is_empty()))
 }
 
 fn show(differences: &[Difference], terminal: &mut Terminal<'_>) {

@@ -20,12 +20,13 @@ struct Records {
     maintenance: Vec<(String, tribune_state::Check)>,
     /// With the time since the report.
     states: BTreeMap<String, (State, Duration)>,
+    invalid: BTreeSet<String>,
 }
 
 impl LocalServices {
     /// Registers the services and checks of the configuration, and those from requests before the restart.
     /// If both have the same id, the configuration takes precedence, and the file is removed. The agent
-    /// reports invalid files and refused definitions, and keeps their files.
+    /// reports invalid files and refused definitions, and keeps their files, with those of their checks.
     ///
     /// Call this once, before any other registration.
     pub fn restore(
@@ -42,6 +43,13 @@ impl LocalServices {
         let services: BTreeSet<_> = configured.iter().map(|it| it.id().to_owned()).collect();
         let mut checks: BTreeSet<_> = config_checks.iter().map(|it| id_of(it).to_owned()).collect();
         checks.extend(configured.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
+        let mut defined = services.clone();
+        defined.extend(records.services.iter().map(|it| it.1.id().to_owned()));
+        // A service that is refused or unreadable can return at a later start.
+        let may_return = |id: &str| {
+            let files = [persist::service_path(id), persist::container_path(id)];
+            defined.contains(id) || files.iter().any(|it| records.invalid.contains(it))
+        };
 
         // Files come first, so that sidecars of the configuration do not get the ports in them.
         for (file, service) in records.services {
@@ -66,9 +74,9 @@ impl LocalServices {
         for (file, check) in records.checks {
             let orphan = !check.service_id.is_empty()
                 && !self.tables.services.contains_key(&check.service_id);
-            if orphan || checks.contains(id_of(&check)) {
+            if orphan && !may_return(&check.service_id) || checks.contains(id_of(&check)) {
                 self.purge(file);
-            } else {
+            } else if !orphan {
                 self.restore_check(now, check, Origin::Api);
             }
         }
@@ -76,7 +84,7 @@ impl LocalServices {
             let service = &check.service_id;
             if service.is_empty() || self.tables.services.contains_key(service) {
                 self.put_maintenance(now, check);
-            } else {
+            } else if !may_return(service) {
                 self.purge(file);
             }
         }
@@ -96,7 +104,10 @@ impl LocalServices {
                 Ok(Record::Check(it)) => records.checks.push((name, *it)),
                 Ok(Record::Maintenance(it)) => records.maintenance.push((name, it)),
                 Ok(Record::State(it)) => _ = records.states.insert(name, (it, age)),
-                Err(reason) => self.event(Event::FileSkipped { name, reason }),
+                Err(reason) => {
+                    records.invalid.insert(name.clone());
+                    self.event(Event::FileSkipped { name, reason });
+                }
             }
         }
         records

@@ -96,6 +96,23 @@ fn an_invalid_file_is_reported_and_kept() {
 }
 
 #[test]
+fn the_checks_of_a_service_stay_on_disk_as_long_as_its_file() {
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);
+    before.local.set_service_maintenance(before.now, "web", Some("")).unwrap();
+    before.drain_outputs();
+    let path = persist::service_path("web");
+    for text in ["{", r#"{"Version":1,"Service":{"Name":"web","Meta":{"a b":""}}}"#] {
+        before.files.insert(path.clone(), text.into());
+        let after = restart(&before, 1, &[], &[]);
+        assert_eq!(after.local.checks().count(), 0, "{text}");
+        assert_eq!(after.files, before.files);
+    }
+    before.files.remove(&path);
+    assert!(restart(&before, 1, &[], &[]).files.is_empty());
+}
+
+#[test]
 fn no_files_are_written_in_development_mode() {
     let mut config = config();
     config.persist = false;

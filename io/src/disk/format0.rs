@@ -95,7 +95,7 @@ fn replace_original(raft: &Path) -> io::Result<()> {
     }
     fs::remove_dir(&converted)?;
     sync_dir(raft)?;
-    info!(original = %original.display(), "the data directory is converted. You may delete the original");
+    info!(original = %original.display(), "the data directory is converted. Keep the original until you have checked the data and saved a backup");
     Ok(())
 }
 

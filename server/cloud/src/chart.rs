@@ -62,7 +62,7 @@ impl Release {
             old["metadata"]["annotations"][DATACENTER].as_str().filter(|it| *it != datacenter)
         {
             return Err(format!(
-                "the datacenter must stay {old}. For a new cluster, delete the volumes and the Secret {name}-tokens"
+                "the datacenter must stay {old}. For a new and empty cluster, first save a backup outside of the volumes with `tribune snapshot save`. Then delete the volumes and the Secret {name}-tokens"
             ));
         }
         let [dns, sync] =

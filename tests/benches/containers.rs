@@ -9,14 +9,20 @@ use std::process::Stdio;
 use std::thread::{self, sleep};
 use std::time::{Duration, SystemTime};
 
-use tribune_tests::agent::Agent;
+use tribune_tests::agent::{Agent, FULL_SEGMENTS};
 use tribune_tests::child::clean_command;
 use tribune_tests::dns::{answer_count, question};
 use tribune_tests::docker::{Docker, docker};
 
 fn main() {
     let engine = Docker::start();
-    let agent = Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", "-containers"]);
+    let agent = Agent::start(&[
+        "-server",
+        "-bootstrap-expect=1",
+        "-bind=127.0.0.1",
+        "-containers",
+        FULL_SEGMENTS,
+    ]);
     let format = "--format={{.Action}} {{.Actor.Attributes.name}} {{.TimeNano}}";
     let arguments = ["events", "--filter=event=start", "--filter=event=kill", format];
     let mut events =

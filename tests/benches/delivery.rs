@@ -8,12 +8,13 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tribune_tests::agent::{Agent, WAIT_MAX, eventually};
+use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually};
 use tribune_tests::client::Client;
 use tribune_tests::delivery::Workplace;
 
 fn main() {
-    let server = Agent::durable();
+    let server =
+        Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", FULL_SEGMENTS]);
     let agent = Agent::start_as("c1", &["-bind=127.0.0.1", &format!("-retry-join={}", server.lan)]);
     let mut client = Client::new(agent.http, WAIT_MAX);
     let mut put = |path: &str, body: &str| {

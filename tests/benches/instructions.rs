@@ -38,7 +38,6 @@ fn main() {
             let flags =
                 [&format!("-join-token={}", token.trim()), &*format!("-retry-join={}", leader.lan)];
             let mut agent = start(name, &[&flags, role].concat(), is_counted);
-            agent.add_argument(FULL_SEGMENTS);
             agent.token.clone_from(&leader.token);
             agent.wait_until_ready();
             agent
@@ -79,6 +78,8 @@ fn start(name: &str, flags: &[&str], is_counted: bool) -> Agent {
         let binary = mem::replace(&mut agent.binary, "valgrind".into()).display().to_string();
         let file = format!("--callgrind-out-file={}/profile", agent.dir().display());
         agent.arguments.splice(..0, ["--tool=callgrind".to_owned(), file, binary]);
+    } else {
+        agent.add_argument(FULL_SEGMENTS);
     }
     agent.spawn();
     agent

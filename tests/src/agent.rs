@@ -274,12 +274,12 @@ impl Agent {
 
     /// Sends a signal by its name (`TERM`, `INT`, `HUP`).
     pub fn signal(&self, name: &str) {
-        signal(self.child.as_ref().expect("the agent runs"), name);
+        signal_process(self.pid(), name);
     }
 
     /// Simulates a slow disk. This needs `strace` and the privilege to trace the process.
     pub fn delay_flushes(&mut self, delay: Duration) {
-        let id = self.child.as_ref().expect("the agent runs").id().to_string();
+        let id = self.pid().to_string();
         let inject = format!("--inject=fsync,fdatasync:delay_exit={}", delay.as_micros());
         let mut strace = clean_command("strace");
         strace.args(["-qf", "-o/dev/null", "--trace=fsync,fdatasync", &inject, "-p", &id]);
@@ -548,9 +548,12 @@ impl Response {
 
 /// Sends a signal to a process by its name.
 pub fn signal(child: &Child, name: &str) {
+    signal_process(child.id(), name);
+}
+
+fn signal_process(id: u32, name: &str) {
     let signal: Signal = format!("SIG{name}").parse().expect("the signal exists");
-    kill(Pid::from_raw(child.id().cast_signed()), signal)
-        .expect("the process is a child of this one");
+    kill(Pid::from_raw(id.cast_signed()), signal).expect("this test has started the process");
 }
 
 /// Waits until `condition` is true. Panics with `what` if that takes too long.

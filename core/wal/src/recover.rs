@@ -47,7 +47,7 @@ pub struct Recovered {
 #[error(
     "the write-ahead log is damaged at {at}: {cause}. Confirmed data is lost, so this server cannot \
      continue with the rest. Check the disk. If the other servers have a quorum, remove this \
-     server from the cluster, delete its data directory and let it join again as a new server; \
+     server from the cluster, move its data directory aside and let it join again as a new server; \
      otherwise restore the file from a copy of the data directory"
 )]
 pub struct Damage {

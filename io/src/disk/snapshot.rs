@@ -56,7 +56,7 @@ pub enum LoadError {
     /// data.
     #[error(
         "all snapshots in {} are damaged: {}. Check the disk. If the other servers have a quorum, \
-         remove this server from the cluster, delete its data directory and let it join again as a \
+         remove this server from the cluster, move its data directory aside and let it join again as a \
          new server; otherwise restore from a copy", .dir.display(), .problems.join("; ")
     )]
     Damaged {

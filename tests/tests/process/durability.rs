@@ -114,7 +114,7 @@ fn an_agent_refuses_a_damaged_log_instead_of_truncating_it() {
     assert_eq!(agent.wait(), Some(1));
     let log = agent.log();
     assert!(log.contains("the write-ahead log is damaged"), "{log}");
-    assert!(log.contains("delete its data directory and let it join again"), "{log}");
+    assert!(log.contains("move its data directory aside and let it join again"), "{log}");
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn the_text_of_damage_has_its_position_and_the_next_steps() {
     let text = recover(&log.with(1, |it| it[place.offset as usize + 20] ^= 4)).damage.unwrap();
     let text = text.to_string();
     assert!(text.contains(&format!("0000000000000001.wal offset {}", place.offset)), "{text}");
-    assert!(text.contains("delete its data directory and let it join again"), "{text}");
+    assert!(text.contains("move its data directory aside and let it join again"), "{text}");
 }
 
 #[test]

@@ -136,6 +136,9 @@ impl Node {
         if bug!(R28) {
             self.hard_state = HardState { term: self.hard_state.term.next(), vote: None };
         }
+        if matches!(self.role, RoleState::PreCandidate { .. }) {
+            self.on_pre_vote_unanswered();
+        }
         self.fail_reads();
         self.restart_election_timer();
         self.shorten_election_timer();
@@ -180,6 +183,9 @@ impl Node {
     ) {
         self.on_log_shown(from, request_term, last_log);
         let term = self.hard_state.term;
+        if self.leader() == Some(from) && term <= request_term {
+            self.on_leader_gone(from);
+        }
         let is_free = !self.is_bound_to_leader(request_term.next(), None);
         let granted = term <= request_term && is_free && self.is_up_to_date(last_log);
         let granted = planted::pre_vote(self, granted, request_term, last_log);

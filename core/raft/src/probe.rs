@@ -11,6 +11,9 @@
 //!
 //! A result may be wrong, so it never shortens [the promise](crate#the-lease). Each voter probes for
 //! itself, so a leader is replaced early only if a majority cannot reach it.
+//!
+//! A leader that has lost its quorum asks for pre-votes at once. Its followers take that like a refused probe: its last
+//! heartbeats may have waited in the network, and would bind them for another election timeout.
 
 use tribune_base::bug;
 use tribune_base::id::ServerId;
@@ -67,6 +70,22 @@ impl Node {
         }
         self.check_invariants();
         self.unreachable_leader()
+    }
+
+    /// The leader of the current term, which may be this server, has stepped down.
+    pub(crate) fn on_leader_gone(&mut self, leader: ServerId) {
+        if self.config.probe_delay.is_some() && self.unreachable_leader().is_none() {
+            self.probing = Probing::Unreachable { leader, since: self.now };
+            self.shorten_election_timer();
+        }
+    }
+
+    /// A pre-vote has got too few answers. It has disturbed no server, so the pause before the next one stays short,
+    /// and an election follows soon after the network has returned.
+    pub(crate) fn on_pre_vote_unanswered(&mut self) {
+        if let Probing::Unreachable { since, .. } = &mut self.probing {
+            *since = (*since).max(self.now - self.config.probe_timeout);
+        }
     }
 
     /// Forgets all probes, because there is a leader.

@@ -268,7 +268,8 @@ impl Node {
         let RoleState::Leader(leader) = &self.role else { return };
         if self.quorum_deadline(leader) <= self.now {
             // Another server may lead already.
-            return self.become_follower(self.hard_state.term, None);
+            self.become_follower(self.hard_state.term, None);
+            return self.on_leader_gone(self.id);
         }
         self.abandon_expired_transfer();
         self.transfer_if_disk_stalls();

@@ -2,19 +2,21 @@
 
 mod access;
 mod forward;
+mod identity;
+mod members;
 mod track;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_acl::Caller;
-use tribune_api::agent::{AgentCall, NodeFacts};
+use tribune_api::agent::{AgentCall, NodeFacts, Stats};
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_gossip::{Change, Member, MemberEvent};
+use tribune_gossip::Member;
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
 use tribune_state::receipt::Mark;
@@ -28,12 +30,14 @@ use crate::config::Config;
 use crate::cx::{Cx, TRAVEL_MAX};
 use crate::event::Event;
 use crate::formats::Formats;
+use crate::identity::copies::Copies;
+use crate::identity::home::Home;
 use crate::input::Input;
 use crate::leave::Leave;
 use crate::local::LocalSync;
+use crate::membership::Membership;
 use crate::membership::claims::Claims;
 use crate::membership::user_event::UserEvents;
-use crate::membership::{Membership, PoolEvent, ServerTags};
 use crate::news::News;
 use crate::output::Output;
 use crate::pending::{PendingOperatorCall, PendingRead, PendingWrite, RequestId, ServerRequest};
@@ -54,6 +58,9 @@ pub struct Agent {
     /// The gossip pools.
     membership: Membership,
     claims: Claims,
+    copies: Copies,
+    home: Home,
+    backlog: identity::Backlog,
     events: UserEvents,
     tokens: Tokens,
     news: News,
@@ -79,7 +86,7 @@ pub struct Restored {
     pub raft: raft::Restored,
     /// The servers that remain after a quorum was lost permanently. This server has a log and is one of them.
     pub recover: Option<raft::Configuration>,
-    /// The services and checks that clients have registered.
+    /// The services and checks that clients have registered, and the files of [`identity`](crate::identity).
     pub files: Vec<PersistedFile>,
     /// The services in the configuration.
     pub services: Vec<ServiceDefinition>,
@@ -101,27 +108,40 @@ impl Agent {
         now: Instant,
         cap: Format,
     ) -> Self {
-        let Restored { store, raft, recover, files, services, checks } = restored;
+        let Restored { store, raft, recover, mut files, services, checks } = restored;
         let mut rng = Rng::stream(seed, "node");
         let mut wan_rng = Rng::stream(seed, "wan");
         let pool_seeds = (rng.draw(), wan_rng.draw());
         let (formats, event) = Formats::new(cap, &store, &raft);
         let mut cx = Cx::new(config, formats, rng, &mut wan_rng, now);
         event.into_iter().for_each(|it| cx.event(Event::Format(it)));
+        let home = Home::new(&mut cx, &mut files);
         let registered = (files, services, checks);
         let is_server = cx.config().server;
+        let news = News::new(&cx, &store, &raft);
+        let server =
+            is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed)));
+        let configured = cx.directory.member_address(cx.config().id.into());
+        let former = if is_server {
+            configured.and_then(|it| it.parse().ok())
+        } else {
+            home.stored_address()
+        };
         let mut this = Self {
+            copies: Copies::new(&mut cx, Rng::stream(seed, "run").draw(), former),
+            home,
+            backlog: identity::Backlog::default(),
             membership: Membership::new(&cx, pool_seeds),
             claims: Claims::default(),
             events: UserEvents::default(),
             tokens: Tokens::default(),
-            news: News::new(&cx, &store, &raft),
+            news,
             lookups: Lookups::default(),
             shared_queries: SharedQueries::default(),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
             has_queued_by_wait: false,
-            server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
+            server,
             cx,
         };
         if this.cx.acl().is_explicit {
@@ -133,6 +153,9 @@ impl Agent {
 
     /// Processes one input. [`poll_output`](Self::poll_output) returns the consequences.
     pub fn handle(&mut self, now: Instant, input: Input) {
+        if self.postpones(&input) {
+            return self.postpone(input);
+        }
         let Self { cx, membership, local, server, .. } = self;
         cx.advance(now);
         match input {
@@ -145,9 +168,12 @@ impl Agent {
                     self.lookups.on_packet(cx, (membership, local.services()));
                 }
             }
-            Input::KeyringExecuted { pool, id, outcome } => {
-                membership.on_keyring_executed(now, pool, id, outcome);
-            }
+            Input::KeyringExecuted { pool, id, outcome } => match server {
+                Some(server) if server.awaits_keyring(id) => {
+                    server.on_keyring_executed(cx, membership, id, outcome);
+                }
+                _ => membership.on_keyring_executed(now, pool, id, outcome),
+            },
             Input::Response { id, result } => cx.on_response(id, result),
             Input::Call { id, peer, call } => self.on_call(id, &peer, call),
             Input::Security(security) => {
@@ -216,6 +242,9 @@ impl Agent {
     pub fn handle_timeout(&mut self, now: Instant) {
         let Self { cx, membership, events, local, leave, server, .. } = self;
         cx.advance(now);
+        if !self.copies.may_act() {
+            return cx.handle_call_timeout();
+        }
         if let Some(server) = server {
             server.handle_raft_timeout(cx);
         }
@@ -243,6 +272,9 @@ impl Agent {
 
     /// When [`handle_timeout`](Self::handle_timeout) has to be called.
     pub fn poll_timeout(&self) -> Instant {
+        if !self.is_acting() {
+            return self.cx.poll_call_timeout();
+        }
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
         let role = match &self.server {
             Some(server) => server.poll_timeout(),
@@ -268,7 +300,7 @@ impl Agent {
     /// output of the agent by itself.
     fn settle(&mut self) {
         for _ in 0..ROUNDS_MAX {
-            if !self.pass_events() {
+            if !self.settle_identity() || !self.pass_events() {
                 return;
             }
         }
@@ -345,7 +377,7 @@ impl Agent {
     }
 
     fn execute(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
-        let Self { cx, membership, events, local, server, news, .. } = self;
+        let Self { cx, membership, events, local, server, .. } = self;
         let result = match call {
             Call::Write(write) => return self.write(id, write, None, wait_max),
             Call::Tracked(write, mark) => return self.write(id, write, Some(mark), wait_max),
@@ -378,7 +410,12 @@ impl Agent {
                     .call(cx, id, call, &caller, |cx, it| facts(cx, membership, server, it));
             }
             Call::Reload(reload) => return local.reload(cx, id, *reload),
-            Call::Join { pool, addrs } => return membership.join(cx, pool, id, addrs),
+            Call::Join { pool: PoolKind::Lan, addrs } => {
+                return self.home.join(cx, membership, id, addrs);
+            }
+            Call::Join { pool, addrs } | Call::Rejoin { pool, addrs } => {
+                return membership.join(cx, pool, id, addrs);
+            }
             Call::Events(list) => return events.list(cx, id, list),
             Call::Forward { forward, wait } => return self.forward(id, forward, wait),
             Call::LookUp(_) if server.is_some() => Err(Error::NotReady),
@@ -395,10 +432,7 @@ impl Agent {
                 let (target, origin) = (Target::Address(address), Origin::ClusterKeys(id));
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
             }
-            Call::Stats => {
-                let (server, views) = (server.as_deref(), self.lookups.stats(cx.now()));
-                Ok(stats::with_members(cx, membership, server, local.services(), (news, views)))
-            }
+            Call::Stats => Ok(self.stats()),
             Call::Report(address) => return cx.request_report(id, address, rpc::Request::Report),
             Call::ReportFor(address, token) => {
                 return cx.request_report(id, address, rpc::Request::ReportFor(token));
@@ -409,6 +443,14 @@ impl Agent {
             Call::FireEvent(fire) => membership.fire(cx.now(), fire),
         };
         self.cx.finish(id, result);
+    }
+
+    fn stats(&self) -> Reply {
+        let Self { cx, membership, local, server, news, .. } = self;
+        let views = self.lookups.stats(cx.now());
+        let stats =
+            stats::with_members(cx, membership, server.as_deref(), local.services(), (news, views));
+        Reply::Stats(Box::new(Stats { findings: self.findings(), ..stats }))
     }
 
     fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
@@ -462,8 +504,11 @@ impl Agent {
                 let reply = membership.on_exchange(cx, pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
+            (rpc::Call::Meet(meeting), _) => {
+                self.copies.on_call(cx, &mut self.local, peer, &meeting)
+            }
             (rpc::Call::Identify, Some(_)) => Ok(membership.identity(self.news.evictions(cx))),
-            (call, Some(server)) => return server.on_call(cx, id, peer, call),
+            (call, Some(server)) => return server.on_call(cx, membership, (id, peer), call),
             (_, None) => Err(RpcError::Denied),
         };
         cx.push(Output::Respond { to: id, result });
@@ -482,11 +527,11 @@ impl Agent {
                 if let (Ok(rpc::Reply::Identity(identity)), None) = (&result, server) {
                     self.news.on_identity(cx, identity);
                 }
-                if let Some(member) = self.claims.on_reply(cx.now(), membership, &name, result.ok())
-                {
+                if let Some(member) = self.claims.on_reply(cx, membership, &name, result.ok()) {
                     self.on_server_confirmed(&member);
                 }
             }
+            (Origin::Meeting(errand), _) => self.copies.on_reply(cx, local, errand, result.ok()),
             (Origin::ClusterKeys(id), _) => match result {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
                 Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
@@ -521,78 +566,6 @@ impl Agent {
                 server.on_call_result(cx, membership, local, ended);
             }
             (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
-        }
-    }
-
-    fn on_pool_event(&mut self, pool: PoolKind, event: PoolEvent) {
-        let Self { cx, membership, events, local, leave, .. } = self;
-        match event {
-            PoolEvent::Member(event) => {
-                cx.event(Event::member(pool, &event));
-                let event = membership.under_other_name(pool, &event).unwrap_or(event);
-                match pool {
-                    PoolKind::Lan => self.on_member(&event),
-                    PoolKind::Wan => membership.on_wan_member(cx, &event),
-                }
-            }
-            PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
-            PoolEvent::Joined(id, result) => {
-                cx.directory.on_joined(result.is_ok(), |name| membership.lan().is_suspect(name));
-                cx.finish(id, result);
-            }
-            PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
-            PoolEvent::RemoteKeyring(query, operation) => {
-                if let Some(server) = &self.server {
-                    membership.on_remote_keyring(cx, server.store().view(), query, operation);
-                }
-            }
-            PoolEvent::Exchange { id, to, call, timeout } => {
-                let (target, origin) = (Target::Address(to), Origin::Exchange(pool, id));
-                cx.call(call, target, origin, cx.now() + timeout);
-            }
-            PoolEvent::Left => {
-                if let Some(leave) = leave {
-                    leave.on_left(pool);
-                }
-                self.advance_leave();
-            }
-        }
-    }
-
-    /// A member of this datacenter has changed.
-    fn on_member(&mut self, event: &MemberEvent) {
-        if matches!(event.change, Change::Join | Change::Update) {
-            let has_news = self.server.is_some()
-                || self.news.on_member(&self.cx, &event.member, &mut self.local);
-            let needs_proof =
-                self.cx.security().proves_roles() && (has_news || self.changes_acl(&event.member));
-            if needs_proof {
-                self.claims.insert(&mut self.cx, &event.member);
-            } else {
-                self.on_member_alive(&event.member);
-            }
-        }
-        let Self { cx, membership, local, server, .. } = self;
-        local.set_member_count(cx.now(), membership.lan().live_count());
-        match server {
-            Some(server) => server.on_member(cx, membership, event),
-            None => {
-                let is_server = on_member_of_client(cx, local, event);
-                self.lookups.on_member(
-                    cx,
-                    (membership, local.services()),
-                    &event.member,
-                    is_server,
-                );
-            }
-        }
-    }
-
-    /// A server has described itself over a connection that proves its role.
-    fn on_server_confirmed(&mut self, member: &Member) {
-        self.on_member_alive(member);
-        if let Some(server) = &mut self.server {
-            server.on_server_confirmed(&mut self.cx, &mut self.membership, member);
         }
     }
 
@@ -659,8 +632,8 @@ impl Agent {
         self.news.evicted()
     }
 
-    /// The ids that this server's cluster has had, the current one last. Client agents call the servers of
-    /// any cluster, and have none.
+    /// The ids that this server's cluster has had, the current one last. Client agents have only an
+    /// [origin](Self::origin).
     pub fn clusters(&self) -> &[ClusterId] {
         self.server.as_ref().map_or(&[], |it| &it.raft().configuration().clusters)
     }
@@ -748,33 +721,6 @@ impl Agent {
     pub fn waiting(&self) -> usize {
         self.cx.pending.len()
     }
-}
-
-/// A member of the datacenter of a client agent has changed. Returns whether it is a server that is alive.
-fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) -> bool {
-    let MemberEvent { member, change, .. } = event;
-    let id = ServerId::from(member.id);
-    let is_alive = matches!(change, Change::Join | Change::Update);
-    let Some(tags) = ServerTags::of(member).filter(|_| is_alive) else {
-        if cx.directory.remove(id) {
-            cx.on_server_failed(id);
-        }
-        return false;
-    };
-    let datacenter = cx.config().datacenter.clone();
-    let has_moved = cx.directory.address(id).is_some_and(|it| **it != *tags.address);
-    // A recovery changes the id of the cluster, and may have lost rows of this agent.
-    let former = cx.directory.get(id).and_then(|it| it.tags().cluster);
-    let has_recovered = former.is_some_and(|it| Some(it) != tags.cluster);
-    let mut replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
-    replaced.extend(has_moved.then_some(id));
-    replaced.iter().for_each(|it| cx.on_server_failed(*it));
-    local.retry_sync(cx.now());
-    if *change == Change::Join || !replaced.is_empty() || has_recovered {
-        local.compare_with_server(cx.now());
-    }
-    cx.on_server_joined();
-    true
 }
 
 /// The facts about this agent that the API shows.

@@ -51,8 +51,15 @@ pub enum Call {
     AcquireIgnoresWait(bool),
     /// Apply the services and checks of a new configuration.
     Reload(Box<tribune_local::Reload>),
-    /// Join the members of a pool at these addresses.
+    /// Join the members of a pool at addresses that the configuration or an operator names.
     Join {
+        /// The pool.
+        pool: PoolKind,
+        /// The addresses.
+        addrs: Vec<SocketAddr>,
+    },
+    /// Like [`Join`](Self::Join), at addresses that the agent only remembers. This never changes its cluster.
+    Rejoin {
         /// The pool.
         pool: PoolKind,
         /// The addresses.
@@ -146,6 +153,7 @@ impl Call {
             | Self::AcquireIgnoresWait(_)
             | Self::Reload(_)
             | Self::Join { .. }
+            | Self::Rejoin { .. }
             | Self::NeedsRejoin { .. }
             | Self::Members { .. }
             | Self::Servers
@@ -182,6 +190,7 @@ impl Call {
             | Self::AcquireIgnoresWait(_)
             | Self::Reload(_)
             | Self::Join { .. }
+            | Self::Rejoin { .. }
             | Self::NeedsRejoin { .. }
             | Self::Members { .. }
             | Self::Servers

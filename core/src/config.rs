@@ -113,6 +113,16 @@ pub struct KvReplication {
 }
 
 impl Config {
+    fn is_for_other_datacenter(&self, request: &tribune_api::http::OwnedRequest) -> bool {
+        let named = request.query.split('&').find_map(|it| it.strip_prefix("dc="));
+        named.is_some_and(|it| !it.is_empty() && it != self.datacenter)
+    }
+
+    /// The address of this agent in the LAN pool.
+    pub(crate) fn lan_address(&self) -> std::net::SocketAddr {
+        (self.ip(), self.serf_lan_port).into()
+    }
+
     /// The address of the agent, or the unspecified address if it is not an IP address.
     pub(crate) fn ip(&self) -> IpAddr {
         self.address.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
@@ -125,10 +135,15 @@ impl Config {
             Request::Report | Request::ReportFor(_) => REPORT_MAX,
             request if request.changes() => self.write_max,
             // The receiver adds up to a sixteenth, so that not all clients return at the same time.
-            Request::Http(it) if !wait.is_zero() && !it.as_request().changes() && !bug!(K17) => {
+            Request::Http(it)
+                if !wait.is_zero()
+                    && !it.as_request().changes()
+                    && !self.is_for_other_datacenter(it)
+                    && !bug!(K17) =>
+            {
                 wait + wait / 16
             }
-            // Unlike a blocking query, these also get the time to wait for a leader.
+            // Unlike a blocking query in this datacenter, these also get the time to wait for a leader.
             Request::Http(_) | Request::Tracked(_) | Request::Query(_) => {
                 wait + wait / 16 + self.hold_max
             }

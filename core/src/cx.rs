@@ -1,7 +1,7 @@
 //! What all components of an agent use: configuration, time, randomness, outputs, the clients that wait for
 //! a reply, and calls to other agents.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -10,9 +10,10 @@ use tribune_api::acl;
 use tribune_api::error::Error;
 use tribune_api::plan::Context;
 use tribune_base::bug;
-use tribune_base::id::ServerId;
+use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_gossip::ORIGIN_TAG;
 use tribune_state::Format;
 use tribune_state::receipt::Mark;
 
@@ -43,6 +44,8 @@ pub(crate) struct Cx {
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
     pub(crate) formats: Formats,
+    /// The first id of this agent's cluster, if it has one.
+    pub(crate) origin: Option<ClusterId>,
     /// `None`: the shell has given no entropy for them.
     pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
@@ -68,6 +71,7 @@ impl Cx {
             directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
             calls: Calls::new(calls_rng.draw()),
             security: Security::default(),
+            origin: None,
             own_writes: None,
             security_version: 0,
             denied_count: 0,
@@ -85,6 +89,13 @@ impl Cx {
 
     pub(crate) const fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// The member tags that this agent has in all its pools.
+    pub(crate) fn tags(&self) -> BTreeMap<String, String> {
+        let mut tags = self.config.tags(self.formats);
+        tags.extend(self.origin.map(|it| (ORIGIN_TAG.to_owned(), it.to_string())));
+        tags
     }
 
     pub(crate) const fn security(&self) -> &Security {
@@ -441,7 +452,15 @@ impl Cx {
     pub(crate) fn handle_timeout(&mut self) {
         self.outputs.extend(self.tolerated.handle_timeout(self.now).into_iter().map(Output::Event));
         self.directory.handle_timeout(self.now, &mut self.rng);
+        self.handle_call_timeout();
+    }
+
+    pub(crate) fn handle_call_timeout(&mut self) {
         self.with_calls(|calls, now, servers| calls.handle_timeout(now, servers));
+    }
+
+    pub(crate) fn poll_call_timeout(&self) -> Instant {
+        self.calls.poll_timeout()
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use tribune_api::diagnosis::Finding;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_raft::{Change, Role};
 use tribune_state::Format;
@@ -47,15 +48,15 @@ pub enum Event {
     },
     /// The leader of an existing cluster has admitted this server.
     Admitted,
-    /// A member claims the id or the address of another server, which still answers. One of them is a copy,
-    /// or is configured with a wrong address. This server ignores the claim.
+    /// A member claims the address of another server, which still answers there. It is probably configured
+    /// with a wrong address. This server ignores the claim.
     Conflict {
         /// The id and the address of the server that answers.
         known: (ServerId, String),
         /// The id and the address that the member claims.
         claimed: (ServerId, String),
     },
-    /// The pool has a server of another cluster. The leader does not add it to the Raft configuration.
+    /// This agent has met a server of another cluster, and refuses it.
     ForeignServer {
         /// The id of the server.
         id: ServerId,
@@ -153,6 +154,8 @@ pub enum Event {
         /// Which disk, and what the operator can do.
         advice: String,
     },
+    /// Something has happened that operators should know at once. The diagnosis shows it too while it lasts.
+    Found(Box<Finding>),
     /// The disk has space again.
     Space,
     /// An event about local services and checks.

@@ -57,6 +57,7 @@ mod cx;
 mod deadlines;
 pub mod event;
 mod formats;
+pub mod identity;
 pub mod input;
 mod leave;
 mod local;

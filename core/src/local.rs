@@ -141,6 +141,11 @@ impl LocalSync {
         self.services.on_tokens_changed(cx.now(), files)
     }
 
+    /// Writes or removes files in the data directory.
+    pub(crate) fn save(&mut self, now: Instant, files: Vec<(&str, Option<Bytes>)>) {
+        self.services.save_files(now, files);
+    }
+
     /// The servers have begun or ended the permissive mode.
     pub(crate) const fn set_permissive(&mut self, is_permissive: bool) {
         self.is_permissive = is_permissive;
@@ -291,6 +296,8 @@ impl LocalSync {
             | Reply::Node(_)
             | Reply::Exchange { .. }
             | Reply::Identity(_)
+            | Reply::Run(_)
+            | Reply::GossipKeys(_)
             | Reply::Delivery(_)
             | Reply::ClusterKeys(_)
             | Reply::Keyring(_) => Err(RpcError::Unsupported),

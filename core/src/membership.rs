@@ -21,9 +21,9 @@ use tribune_api::error::Error;
 use tribune_api::keyring::KeyringResult;
 use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
-use tribune_base::id::ServerId;
+use tribune_base::id::{NodeId, ServerId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_gossip::{Change, ExchangeId, Member, MemberEvent, Status};
+use tribune_gossip::{Change, ExchangeId, Member, MemberEvent, Sighting, Status};
 
 use crate::cx::Cx;
 use crate::pending::RequestId;
@@ -33,7 +33,7 @@ use crate::rpc;
 use crate::security::Security;
 use keyring::KeyringRequests;
 use pool::Gossip;
-pub(crate) use pool::{PoolEvent, ServerTags};
+pub(crate) use pool::{JoinOutcome, PoolEvent, ServerTags};
 
 /// The pools that this agent belongs to.
 #[derive(Debug)]
@@ -49,6 +49,8 @@ pub(crate) struct Membership {
     /// When each failed member of the WAN pool failed.
     wan_failures: BTreeMap<Arc<str>, WallTime>,
     keyring_requests: KeyringRequests,
+    /// The addresses of this datacenter that the agent was last told to join, and whether each has ever answered.
+    told: BTreeMap<SocketAddr, bool>,
 }
 
 impl Membership {
@@ -61,6 +63,7 @@ impl Membership {
             refresh_at: cx.now(),
             wan_failures: BTreeMap::new(),
             keyring_requests: KeyringRequests::default(),
+            told: BTreeMap::new(),
         }
     }
 
@@ -75,7 +78,7 @@ impl Membership {
     }
 
     /// A pool, if this agent belongs to it.
-    fn pool(&self, kind: PoolKind) -> Result<&Gossip, Error> {
+    pub(crate) fn pool(&self, kind: PoolKind) -> Result<&Gossip, Error> {
         match kind {
             PoolKind::Lan => Ok(&self.lan),
             PoolKind::Wan => self.wan.as_ref().ok_or(Error::NoWanPool),
@@ -163,7 +166,46 @@ impl Membership {
 
     /// The next event in a pool that other components handle.
     pub(crate) fn poll(&mut self, cx: &mut Cx, pool: PoolKind) -> Option<PoolEvent> {
-        self.pool_mut(pool)?.poll(cx)
+        let event = self.pool_mut(pool)?.poll(cx)?;
+        if let PoolEvent::Joined(_, outcome) = &event {
+            self.told.iter_mut().for_each(|it| *it.1 |= outcome.joined.contains(it.0));
+        }
+        Some(event)
+    }
+
+    /// The next member that the pool of this datacenter has kept out.
+    pub(crate) fn poll_sighting(&mut self) -> Option<Sighting> {
+        self.lan.poll_sighting()
+    }
+
+    /// Sets the addresses of the other servers in the Raft configuration.
+    pub(crate) fn set_servers(&mut self, servers: BTreeMap<NodeId, SocketAddr>) {
+        self.lan.set_servers(servers);
+    }
+
+    /// The configuration or an operator has named these addresses of this datacenter.
+    pub(crate) fn set_told(&mut self, addrs: &[SocketAddr]) {
+        self.told = addrs.iter().map(|it| (*it, self.told.get(it) == Some(&true))).collect();
+    }
+
+    /// The addresses that were named last.
+    pub(crate) fn told(&self) -> impl Iterator<Item = SocketAddr> {
+        self.told.keys().copied()
+    }
+
+    /// Whether one of them has never answered, and belongs to no live member.
+    pub(crate) fn misses_told_address(&self) -> bool {
+        let is_known = |addr| {
+            self.lan.members().any(|it| it.status == Status::Alive && Self::listens_at(it, addr))
+        };
+        self.told.iter().any(|(addr, has_answered)| !has_answered && !is_known(*addr))
+    }
+
+    /// Whether a member can be joined at an address. A server can at two ports.
+    pub(crate) fn listens_at(member: &Member, addr: SocketAddr) -> bool {
+        member.addr.ip() == addr.ip()
+            && (member.addr == addr
+                || ServerTags::of(member).is_some_and(|it| it.port == addr.port()))
     }
 
     /// Joins the members of a pool at some addresses for a client.

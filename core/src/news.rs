@@ -30,6 +30,10 @@ pub(crate) struct News {
     logged: Option<(LogId, Snapshot)>,
     /// On a server: the indexes of the table `trust` and of the last restore that its tags stand for.
     announced: Option<(Index, Index)>,
+    /// On a server: when its cluster was founded, if it has an entry of that time.
+    founded: Option<WallTime>,
+    /// Whether it has applied that entry.
+    is_founded: bool,
     /// The evicted agents, and until when their certificates may be valid.
     evicted_until: BTreeMap<NodeId, WallTime>,
     evicted: Arc<BTreeSet<ServerId>>,
@@ -51,6 +55,7 @@ impl News {
         });
         let last = tail().next_back().filter(|_| cx.acl().is_on() || store.view().has_acl());
         Self {
+            founded: store.view().founded().or_else(|| Some(entries.clone().next()?.1.1.stamp)),
             logged: last.map(|it| (it.id, store.view().access_after(store.without_late(entries)))),
             ..Self::default()
         }
@@ -101,7 +106,8 @@ impl News {
         let state = server.store().view();
         let indexes = (state.index_of(&trust::Topic.into()), state.restored_at());
         let before = self.announced.replace(indexes);
-        if before == Some(indexes) && !was_logged {
+        let is_founded = !self.is_founded && state.founded().is_some();
+        if before == Some(indexes) && !was_logged && !is_founded {
             return;
         }
         // The backup may have the tokens for the rows that the catalog has refused.
@@ -112,7 +118,10 @@ impl News {
         let all: BTreeMap<_, _> =
             rows.map(|it| (it.holder.id, it.expires + CLOCK_DIFFERENCE_MAX)).collect();
         let hash = all.keys().fold(FNV1A_START, |hash, it| fnv1a_from(hash, &it.0.0.to_le_bytes()));
+        self.is_founded |= is_founded;
+        self.founded = state.founded().or(self.founded);
         let tags = [
+            self.founded.map(|it| (FOUNDED_TAG.to_owned(), it.0.to_string())),
             (!all.is_empty()).then(|| (EVICTIONS_TAG.to_owned(), format!("{hash:x}"))),
             (indexes.1 != Index(0)).then(|| (RESTORE_TAG.to_owned(), indexes.1.to_string())),
         ];
@@ -148,4 +157,7 @@ fn ids(nodes: &BTreeMap<NodeId, WallTime>) -> Arc<BTreeSet<ServerId>> {
 const EVICTIONS_TAG: &str = "evictions";
 
 /// The member tag of a server with the index of the last restore.
-const RESTORE_TAG: &str = "restored";
+pub(crate) const RESTORE_TAG: &str = "restored";
+
+/// The member tag of a server with the time at which its cluster was founded.
+pub(crate) const FOUNDED_TAG: &str = "founded";

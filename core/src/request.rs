@@ -21,6 +21,7 @@ use tribune_api::kv;
 use tribune_api::login::Login;
 use tribune_api::plan::{self, Consistency, Context, Plan, PoolCall, Read};
 use tribune_api::query::RemoteQuery;
+use tribune_api::replication::SourceCluster;
 use tribune_api::snapshot::Download;
 use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
@@ -112,6 +113,17 @@ impl<A: Answers> Arrival<'_, A> {
     ) -> Step {
         if let Some(query) = &kv::lock_parameters(request, &self.view.context) {
             return self.begin(&Request { query, ..request.clone() }, attempt, new_id);
+        }
+        if matches!(self.from, Some(Recipient::Datacenter(_)))
+            && let Some(refusal) = SourceCluster::refusal(request.query, &self.view.snapshot)
+        {
+            // A server that has just started knows its cluster once it has caught up.
+            let waits = self.view.snapshot.founded().is_none() && !self.is_confirmed(attempt);
+            return if waits {
+                Step::Submit(Call::Confirm(None))
+            } else {
+                Step::Done(refusal.into())
+            };
         }
         let settings = &self.view.context.acl;
         if !settings.is_on() {

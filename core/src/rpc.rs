@@ -11,6 +11,8 @@
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
 //! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
+//! | [`Meet`](Call::Meet) | servers, and agents with the same id | yes | bulk | the run of the agent |
+//! | [`GossipKeys`](Call::GossipKeys) | servers of this cluster | yes | control | the keys |
 //! | [`Keyring`](Call::Keyring) | members of the pool | yes | bulk, WAN | the operation |
 //!
 //! A [`Frame`] carries a call, and another one its response, over the same connection. Messages that
@@ -40,12 +42,13 @@ use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
+use crate::identity::{Meeting, Run};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
 use crate::subscription::{Delivery, Poll};
 use crate::tracking::Tracking;
 use crate::view::View;
-pub use peer::{Group, Peer, Role, Route};
+pub use peer::{Group, Kinship, Origins, Peer, Role, Route};
 
 /// The content of one frame on a connection between two agents.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
@@ -146,6 +149,12 @@ pub enum Call {
     /// Return what this server announces in the LAN pool.
     #[n(25)]
     Identify,
+    /// Return the run of this agent, and stop if another one with its id is older.
+    #[n(28)]
+    Meet(#[n(0)] Box<Meeting>),
+    /// Return the keys of a pool, if most voters use them. The caller names the first id of its cluster.
+    #[n(29)]
+    GossipKeys(#[n(0)] PoolKind, #[n(1)] Option<ClusterId>),
     /// Return the operation of a keyring query that this server has sent to a pool.
     #[n(21)]
     Keyring {
@@ -311,6 +320,12 @@ pub enum Reply {
     /// Of [`Call::Identify`].
     #[n(25)]
     Identity(#[n(0)] Box<ServerIdentity>),
+    /// Of [`Call::Meet`].
+    #[n(28)]
+    Run(#[n(0)] Box<Run>),
+    /// Of [`Call::GossipKeys`], the primary one first.
+    #[n(29)]
+    GossipKeys(#[n(0)] Vec<Secret>),
     /// Of [`Call::Keyring`].
     #[n(21)]
     Keyring(#[n(0)] KeyringOperation),
@@ -438,12 +453,14 @@ impl Call {
             Self::Forward(_)
             | Self::ReadNode(..)
             | Self::Poll(_)
+            | Self::Meet(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
             Self::Propose(_)
             | Self::Sync { .. }
             | Self::Leave { .. }
             | Self::ClusterKey
+            | Self::GossipKeys(..)
             | Self::Identify => Channel::Control,
         }
     }
@@ -460,6 +477,8 @@ impl Call {
             | Self::Leave { .. }
             | Self::ClusterKey
             | Self::Identify
+            | Self::Meet(_)
+            | Self::GossipKeys(..)
             | Self::Keyring { .. } => true,
         }
     }

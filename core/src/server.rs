@@ -9,11 +9,13 @@
 mod anti_entropy;
 pub mod bootstrap;
 pub(crate) mod consensus;
+mod contact;
 mod discovery;
 mod failover;
 mod intentions;
 mod leadership;
 mod lock;
+mod members;
 mod operator;
 mod publisher;
 mod read;
@@ -28,7 +30,6 @@ use tribune_api::operator::OperatorReply;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
 use tribune_state::receipt::{Fate, Mark};
@@ -38,7 +39,7 @@ use crate::cx::Cx;
 use crate::event::Event;
 use crate::input::Input;
 use crate::local::LocalSync;
-use crate::membership::{Membership, ServerTags};
+use crate::membership::Membership;
 use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
@@ -48,6 +49,7 @@ use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{Freshness, ViewVersion};
 use bootstrap::Bootstrap;
 use consensus::{Consensus, LeaderClock};
+use contact::GossipContact;
 use discovery::Discovery;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
@@ -66,6 +68,7 @@ pub(crate) struct Server {
     writes: Writes,
     locks: LockWaits,
     discovery: Discovery,
+    contact: GossipContact,
     bootstrap: Bootstrap,
     /// Whether [`Self::compare_servers`] is due.
     is_comparison_due: bool,
@@ -93,6 +96,7 @@ impl Server {
             writes: Writes::default(),
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
+            contact: GossipContact::default(),
             bootstrap: Bootstrap::default(),
             is_comparison_due: false,
             has_compared_early: false,
@@ -195,6 +199,9 @@ impl Server {
         }
         if self.discovery.is_due(cx.now()) {
             self.discovery.handle_timeout(cx, membership, &self.consensus, is_leaving);
+            if !is_leaving {
+                self.contact.check(cx, membership, &self.consensus);
+            }
             self.is_comparison_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);
@@ -215,9 +222,12 @@ impl Server {
         membership: &mut Membership,
         act: impl FnOnce(&mut Leadership, &mut LeaderContext<'_>),
     ) {
-        let Self { consensus, replica, writes, leadership, .. } = self;
+        let Self { consensus, replica, writes, leadership, contact, .. } = self;
         if let Some(leadership) = leadership {
-            act(leadership, &mut LeaderContext { cx, membership, consensus, replica, writes });
+            act(
+                leadership,
+                &mut LeaderContext { cx, membership, consensus, replica, writes, contact },
+            );
         }
     }
 
@@ -301,7 +311,13 @@ impl Server {
     }
 
     /// Executes a call of another agent.
-    pub(crate) fn on_call(&mut self, cx: &mut Cx, id: IncomingId, peer: &Peer, call: Call) {
+    pub(crate) fn on_call(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+        (id, peer): (IncomingId, &Peer),
+        call: Call,
+    ) {
         let Self { consensus, replica, writes, .. } = self;
         match call {
             Call::Propose(entries) => writes.on_propose(cx, consensus, replica, id, &entries),
@@ -334,8 +350,11 @@ impl Server {
                 let keys = cx.security().cluster_keys.0.to_vec();
                 cx.push(Output::Respond { to: id, result: Ok(rpc::Reply::ClusterKeys(keys)) });
             }
-            Call::Exchange { .. } | Call::Keyring { .. } | Call::Identify => {
-                unreachable!("the pools answer their messages")
+            Call::GossipKeys(pool, origin) => {
+                self.contact.on_call(cx, (membership, consensus), (id, peer), (pool, origin));
+            }
+            Call::Exchange { .. } | Call::Keyring { .. } | Call::Identify | Call::Meet(_) => {
+                unreachable!("the agent answers {call:?}")
             }
         }
     }
@@ -371,10 +390,15 @@ impl Server {
                     .unwrap_or_else(|it| cx.client_error(&target, it).into());
                 self.lead(cx, membership, |it, leader| it.acl_mut().on_response(leader, &response));
             }
-            Origin::LostLog(asked_at) => {
+            Origin::GossipKeys(pool) => {
+                if let Ok(rpc::Reply::GossipKeys(keys)) = result {
+                    self.contact.on_keys(cx, pool, keys);
+                }
+            }
+            Origin::Checkup(asked_at, checkup) => {
                 if let Ok(rpc::Reply::Identity(server)) = result {
                     self.lead(cx, membership, |it, leader| {
-                        it.on_identity(leader, asked_at, &server);
+                        it.on_identity(leader, (asked_at, checkup), &server);
                     });
                 }
             }
@@ -393,6 +417,7 @@ impl Server {
             | Origin::Keyring(..)
             | Origin::ClusterKeys(_)
             | Origin::Claim(_)
+            | Origin::Meeting(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
     }
@@ -401,78 +426,6 @@ impl Server {
     pub(crate) fn send_queued(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
         self.publisher.advance(cx, &self.consensus, &self.replica);
-    }
-
-    /// Announces in the member tags what has changed about this server.
-    pub(crate) fn announce(&mut self, cx: &mut Cx, membership: &mut Membership, is_leaving: bool) {
-        if let Some(event) = cx.formats.follow(self.replica.view().format()) {
-            cx.event(Event::Format(event));
-        }
-        self.discovery.announce(cx, membership, &self.consensus, is_leaving);
-    }
-
-    /// Whether this server should join the pool again: it has no cluster yet, or a member of its Raft
-    /// configuration is missing.
-    pub(crate) fn misses_servers(&self, cx: &Cx) -> bool {
-        self.consensus.cluster().is_none()
-            || discovery::missing_servers(cx, &self.consensus).next().is_some()
-    }
-
-    /// A member of this datacenter has changed.
-    pub(crate) fn on_member(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        event: &MemberEvent,
-    ) {
-        let id = ServerId::from(event.member.id);
-        self.discovery.check_move(cx, &event.member);
-        match event.change {
-            // A server has to confirm the claim first.
-            Change::Join | Change::Update if cx.security().proves_roles() => {}
-            Change::Join | Change::Update => self.discover(cx, membership, &event.member),
-            Change::Failed => cx.directory.mark_failed(cx.now(), id),
-            Change::Leave | Change::Reap => {
-                cx.directory.remove(id);
-                if let Some(leadership) = &mut self.leadership {
-                    leadership.on_server_gone(id);
-                }
-            }
-        }
-        self.lead(cx, membership, |it, leader| it.on_member(leader, &event.member, event.change));
-    }
-
-    /// Another server has described itself over a connection that proves its role.
-    pub(crate) fn on_server_confirmed(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        member: &Member,
-    ) {
-        self.discover(cx, membership, member);
-        self.lead(cx, membership, |it, leader| it.on_member(leader, member, Change::Update));
-    }
-
-    /// A member is alive, and may be a server.
-    fn discover(&mut self, cx: &mut Cx, membership: &mut Membership, member: &Member) {
-        if self.discovery.on_member(cx, &self.consensus, member) {
-            let format = self.replica.view().format();
-            if ServerTags::of(member).is_some_and(|it| it.format < format) {
-                cx.event(Event::OutdatedServer { name: member.name.to_string(), format });
-            }
-            self.is_comparison_due = true;
-        }
-        membership.on_servers_changed(cx.now());
-    }
-
-    /// Decides about the servers in the directory, which has all news of the pool. Returns whether that was due.
-    pub(crate) fn compare_servers(&mut self, cx: &mut Cx, membership: &mut Membership) -> bool {
-        let is_due = std::mem::take(&mut self.is_comparison_due);
-        if is_due {
-            self.bootstrap.propose(cx, &mut self.consensus);
-            self.lead(cx, membership, Leadership::update_configuration);
-        }
-        is_due
     }
 
     /// The next output of Raft.

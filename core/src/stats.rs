@@ -15,7 +15,6 @@ use crate::cx::Cx;
 use crate::membership::{Membership, ServerTags};
 use crate::news::News;
 use crate::pool_kind::PoolKind;
-use crate::reply::Reply;
 use crate::server::Server;
 
 /// The numbers without the lists of members.
@@ -48,14 +47,14 @@ pub(crate) fn collect(
     }
 }
 
-/// The reply to [`Call::Stats`](crate::Call::Stats).
+/// The numbers for [`Call::Stats`](crate::Call::Stats).
 pub(crate) fn with_members(
     cx: &Cx,
     membership: &Membership,
     server: Option<&Server>,
     local: &LocalServices,
     (news, views): (&News, ViewStats),
-) -> Reply {
+) -> Stats {
     let state = server.map(|it| news.access(it));
     let mut stats = Stats {
         views,
@@ -68,7 +67,7 @@ pub(crate) fn with_members(
         let recorded = || Some(state?.all().holder(peer.id.into())?.holder.name.clone());
         peer.name = peer.name.clone().or_else(recorded);
     }
-    Reply::Stats(Box::new(stats))
+    stats
 }
 
 fn summarize(membership: &Membership) -> MemberSummary {

@@ -108,6 +108,8 @@ pub struct Driver<W, S, C, N: Net> {
     outputs: VecDeque<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
+    /// The clusters that the connections expect.
+    origins: calls::Origins,
     upload: UploadShare,
 }
 
@@ -158,6 +160,9 @@ pub enum Stopped {
          recovers the log"
     )]
     Log(io::Error),
+    /// The agent is a copy of a running one. The text has the remedy.
+    #[error("{0}")]
+    Copy(String),
 }
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
@@ -213,6 +218,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             clients: IdMap::default(),
             outputs: VecDeque::new(),
             version: None,
+            origins: calls::Origins::new(),
             upload: UploadShare::default(),
         };
         (driver, handle)
@@ -259,7 +265,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
             // next input.
             if self.execute_outputs(now) {
-                return Stopped::OnRequest;
+                return self
+                    .agent
+                    .refusal()
+                    .map_or(Stopped::OnRequest, |it| Stopped::Copy(it.to_owned()));
             }
             let next = self.agent.poll_timeout();
             // The tasks of the connections share this thread, and have frames to send now. They also run while this one
@@ -516,6 +525,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());
             self.raft_times.applied(now, version.applied, version.leads, meter);
+        }
+        if self.origins != *self.agent.origins() {
+            self.origins.clone_from(self.agent.origins());
+            self.rpc.set_origins(self.origins.clone());
         }
         self.rpc.follow_evictions(self.agent.evicted());
         let mut stop = false;

@@ -35,7 +35,9 @@ where
                 continue;
             };
             let (agent, addrs) = (agent.clone(), addresses(source));
-            attempts.spawn(async move { (source, join(&agent, pool, addrs.await).await) });
+            attempts.spawn(async move {
+                (source, join_from(&agent, (pool, source), addrs.await).await)
+            });
         }
         let wait = joiner.poll_timeout().since(now());
         let (source, result) = tokio::select! {
@@ -79,9 +81,17 @@ pub async fn join(
     pool: PoolKind,
     addrs: Result<Vec<SocketAddr>, String>,
 ) -> Result<(), String> {
+    join_from(agent, (pool, Source::All), addrs).await
+}
+
+async fn join_from(
+    agent: &AgentHandle,
+    (pool, source): (PoolKind, Source),
+    addrs: Result<Vec<SocketAddr>, String>,
+) -> Result<(), String> {
     let mut error = NO_ADDRESS.to_owned();
     for addrs in addrs?.chunks(AT_ONCE_MAX) {
-        match agent.submit(Call::Join { pool, addrs: addrs.to_vec() }).await {
+        match agent.submit(source.call(pool, addrs.to_vec())).await {
             Ok(_) => return Ok(()),
             Err(it) => error = it.to_string(),
         }

@@ -287,19 +287,26 @@ fn every_package_is_in_the_table() {
 const COMPONENTS: &[(&str, &str, &[&str])] = &[
     ("membership", "Membership", &[]),
     ("local", "LocalSync", &[]),
+    ("identity/copies", "Copies", &["LocalSync"]),
+    ("identity/home", "Home", &["LocalSync", "Membership"]),
     ("client/tokens", "Tokens", &[]),
     ("client/shared_query", "SharedQueries", &[]),
     ("client/lookups", "Lookups", &["Membership"]),
     ("server/consensus", "Consensus", &[]),
     ("server/replica", "Replica", &[]),
     ("leave", "Leave", &["Consensus", "Membership"]),
-    ("server/bootstrap", "Bootstrap", &["Consensus"]),
+    ("server/bootstrap", "Bootstrap", &["Consensus", "Membership"]),
+    ("server/contact", "GossipContact", &["Consensus", "Membership"]),
     ("server/discovery", "Discovery", &["Consensus", "Membership"]),
     ("server/publisher", "Publisher", &["Consensus", "Replica"]),
     ("server/read", "Reads", &["Consensus", "Replica"]),
     ("server/write", "Writes", &["Consensus", "LocalSync", "Replica"]),
     ("server/lock", "LockWaits", &["Consensus", "Replica", "Writes"]),
-    ("server/leadership", "Leadership", &["Consensus", "Membership", "Replica", "Writes"]),
+    (
+        "server/leadership",
+        "Leadership",
+        &["Consensus", "GossipContact", "Membership", "Replica", "Writes"],
+    ),
 ];
 
 #[test]

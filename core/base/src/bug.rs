@@ -341,6 +341,14 @@ catalogue! {
     G12 "packets of other pools are accepted" Planted;
     G13 "events are delivered again, and their times do not advance the clock" Planted;
 
+    I01 "a leader that is cut off from gossip marks nodes as failed" Planted;
+    I02 "a copy of an agent takes its id without a question to the original" Planted;
+    I03 "a server does not fetch the gossip key that it has missed" Planted;
+    I04 "gossip accepts the members of another cluster" Planted;
+    I05 "new servers begin a cluster although they know a server with a log" Planted;
+    I06 "a replicator follows a source that was rebuilt without its data" Planted;
+    I07 "an expired certificate does not help its node to join again" Planted;
+
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;
     D03 "while one datacenter cannot be reached, others are not tried" Planted;

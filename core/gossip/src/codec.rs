@@ -1,8 +1,9 @@
 //! The format of packets, and the header that messages over streams share with them.
 //!
 //! ```text
-//!   packet  := version pool message*        a sequence of CBOR values
-//!   message := [kind, field*]               as `Message` derives it
+//!   packet  := version pool cluster? message*    a sequence of CBOR values
+//!   cluster := [14, id]                          earlier releases skip it as a message
+//!   message := [kind, field*]                    as `Message` derives it
 //! ```
 //!
 //! A member skips messages of unknown kinds, and fields that it does not know. It passes a message on
@@ -14,6 +15,7 @@ use std::net::SocketAddr;
 use bytes::{Buf, Bytes};
 use minicbor::decode::{Decoder, Error};
 use tribune_base::cbor::{self, Malformed};
+use tribune_base::id::ClusterId;
 
 use crate::lamport::COUNTER_MAX;
 use crate::message::{Message, Text};
@@ -53,6 +55,15 @@ pub(crate) fn begin(out: &mut Vec<u8>, pool: &str) {
     cbor::encode_to(out, &pool);
 }
 
+/// Writes the cluster of the sender, after the header of a packet.
+pub(crate) fn put_cluster(out: &mut Vec<u8>, cluster: ClusterId) {
+    out.extend_from_slice(CLUSTER);
+    cbor::encode_to(out, &cluster);
+}
+
+/// The start of an array of two values, and the first of them.
+const CLUSTER: &[u8] = &[0x82, 14];
+
 /// Reads the header. Returns the version, the name of the pool and the rest.
 pub(crate) fn header(bytes: &[u8]) -> Result<(u64, &str, &[u8]), Malformed> {
     let (version, rest) = cbor::decode_first(bytes)?;
@@ -75,6 +86,16 @@ pub fn open(mut packet: Bytes, pool: Option<&str>) -> Result<Messages, PacketErr
     }
     packet.advance(packet.len() - rest.len());
     Ok(Messages(packet))
+}
+
+impl Messages {
+    /// Reads the cluster of the sender, if the packet names one.
+    pub(crate) fn take_cluster(&mut self) -> Option<ClusterId> {
+        let (cluster, rest) = cbor::decode_first(self.0.strip_prefix(CLUSTER)?).ok()?;
+        let len = self.0.len() - rest.len();
+        self.0.advance(len);
+        Some(cluster)
+    }
 }
 
 impl Iterator for Messages {

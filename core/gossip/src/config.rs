@@ -47,7 +47,7 @@ pub struct Config {
     pub exchange_timeout: Duration,
     /// The greatest health score, plus one.
     pub awareness_max: u32,
-    /// How long another member may not take over the name of a dead one.
+    /// How long a dead member is still asked before another one gets its name or its id.
     pub dead_reclaim: Duration,
     /// Whether the extensions of Lifeguard are on (Dadgar and others, 2018): the health score, nacks,
     /// messages to suspected members and shrinking timeouts. Only measurements turn them off.

@@ -10,9 +10,11 @@ use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::codec::{self, VERSION};
+use crate::identity::{Dispute, Sighting, Source, Verdict};
 use crate::member_table::Slot;
 use crate::output::{ExchangeId, JoinError, Output, Refusal};
 use crate::pool::Pool;
+use crate::state::alive;
 use crate::stream::StreamMessage;
 
 /// Why this member has begun an exchange.
@@ -26,6 +28,8 @@ pub(crate) enum Purpose {
     Push,
     /// To probe a member that does not answer packets.
     Ping { seq: u64, slot: Slot },
+    /// To find out whether the holder of a name or an id still answers.
+    Ask(Dispute),
 }
 
 impl Pool {
@@ -42,7 +46,7 @@ impl Pool {
 
     /// Like [`Self::handle_exchange`], but a preferred sender takes its name from a member that is not preferred.
     ///
-    /// Otherwise the first member that is heard of keeps a name, also if the news of it was outdated.
+    /// Otherwise a member keeps its name as long as it answers.
     pub fn handle_exchange_preferring(
         &mut self,
         now: Instant,
@@ -81,16 +85,28 @@ impl Pool {
             let reason = Refusal::Pool { name: name.into(), pool: pool.into() };
             return Ok(self.reject(name, addr, reason));
         }
-        if let Some(sender) = request.sender()
-            && let Some(reason) = self.refusal(sender)
-            && !(matches!(reason, Refusal::Name { .. })
-                && self.hand_over_name(sender, is_preferred))
+        if let Some(claim) = request.sender()
+            && let Some(sender) = claim.identity()
         {
-            return Ok(self.reject(name, addr, reason));
+            match self.judge(claim, &sender, Source::Claimant(is_preferred)) {
+                Verdict::Granted | Verdict::Waits(None) => {}
+                Verdict::Waits(Some(reason)) => return Ok(StreamMessage::Refused(reason)),
+                Verdict::Refused(reason) => return Ok(self.reject(name, addr, reason)),
+                Verdict::Foreign => {
+                    self.sight(Sighting::Foreign(addr, sender));
+                    return Ok(StreamMessage::Foreign(alive(self.local())));
+                }
+            }
         }
         match request {
-            StreamMessage::Ping { seq, target } if *target == *self.name => {
-                Ok(StreamMessage::Ack { seq })
+            StreamMessage::Ping { cluster, .. } if self.is_foreign(cluster) => {
+                Ok(StreamMessage::Foreign(alive(self.local())))
+            }
+            StreamMessage::Ping { seq, asks_identity: Some(true), .. } => {
+                Ok(StreamMessage::Ack { seq, me: Some(alive(self.local())) })
+            }
+            StreamMessage::Ping { seq, target, .. } if *target == *self.name => {
+                Ok(StreamMessage::Ack { seq, me: None })
             }
             StreamMessage::Sync(sync) => Ok(self.on_sync(&sync)),
             StreamMessage::Push { entries, events } => {
@@ -101,6 +117,7 @@ impl Pool {
             | StreamMessage::Ack { .. }
             | StreamMessage::SyncResponse(_)
             | StreamMessage::PushResponse
+            | StreamMessage::Foreign(_)
             | StreamMessage::Refused(_) => Err(Malformed { at: None }),
         }
     }
@@ -145,8 +162,12 @@ impl Pool {
                 self.counters.malformed += u64::from(result == Err(JoinError::Malformed));
             }
             Purpose::Push => {}
+            Purpose::Ask(dispute) => self.on_holder_asked(dispute, response.as_ref().ok()),
             Purpose::Ping { seq, slot } => {
-                let acked = response == Ok(StreamMessage::Ack { seq });
+                if let Ok(StreamMessage::Foreign(other)) = &response {
+                    self.on_foreign(other.addr, other);
+                }
+                let acked = response == Ok(StreamMessage::Ack { seq, me: None });
                 if acked {
                     self.set_silent(slot, false);
                 }
@@ -198,8 +219,10 @@ impl Pool {
         self.exchange_serial += 1;
         let id = ExchangeId(self.exchange_serial);
         self.exchanges.insert(id, purpose);
-        let (request, timeout) =
-            (request.to_bytes(&self.config.pool), self.config.exchange_timeout);
+        let request = request.to_bytes(&self.config.pool);
+        // A member that has moved waits for the end of a question.
+        let timeout =
+            self.config.exchange_timeout / if matches!(purpose, Purpose::Ask(_)) { 4 } else { 1 };
         self.counters.exchanges_begun += 1;
         self.counters.exchange_bytes_sent += request.len() as u64;
         self.outputs.push_back(Output::Exchange { id, to, request, timeout });

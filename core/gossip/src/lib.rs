@@ -46,7 +46,7 @@
 //! # Where to start reading
 //!
 //! [`Pool::handle_packet`] and [`Pool::handle_timeout`] dispatch all inputs. `probe` has the failure
-//! detector, `state` the states of members, and `intent` their intents.
+//! detector, `state` the states of members, `intent` their intents, and `identity` the rule for their names and ids.
 
 #![forbid(unsafe_code)]
 
@@ -56,6 +56,7 @@ pub mod codec;
 mod config;
 mod event;
 mod exchange;
+mod identity;
 mod intent;
 mod lamport;
 mod leave;
@@ -75,6 +76,7 @@ mod suspicion;
 mod timer;
 
 pub use config::{Config, WAN};
+pub use identity::{ORIGIN_TAG, Sighting};
 pub use lamport::LTime;
 pub use member::{Identity, Member, Status, Tags};
 pub use member_table::MemberTable;

@@ -17,6 +17,7 @@ use crate::codec::{self, PacketError, Received};
 use crate::config::Config;
 use crate::event::Events;
 use crate::exchange::Purpose;
+use crate::identity::Identities;
 use crate::lamport::Clock;
 use crate::leave::Leaving;
 use crate::member::{Identity, Member, Record, State, Tags};
@@ -63,6 +64,7 @@ pub struct Pool {
     pub(crate) vivaldi: Vivaldi,
     pub(crate) peer_coordinates: BTreeMap<Slot, PeerCoordinate>,
     pub(crate) counters: Counters,
+    pub(crate) identities: Identities,
 
     pub(crate) rng: Rng,
     /// Orders intents to stay or to leave.
@@ -77,8 +79,6 @@ pub struct Pool {
     pub(crate) exchange_serial: u64,
     /// The partner of the last periodic push/pull.
     pub(crate) last_compared: Option<SocketAddr>,
-    /// Whether this member has refuted an entry with its name and id at another address since its start.
-    pub(crate) has_refuted_address: bool,
 }
 
 /// The network coordinate of a member that has responded to this one. Stored in single precision,
@@ -112,7 +112,7 @@ impl Pool {
         let awareness = Awareness::new(if config.lifeguard { config.awareness_max } else { 1 });
         let timers = Timers::new(&config, &mut rng, now);
         let seq = rng.below(SEQ_START_MAX);
-        Self {
+        let mut this = Self {
             rng,
             now,
             members,
@@ -133,7 +133,7 @@ impl Pool {
             exchanges: BTreeMap::new(),
             exchange_serial: 0,
             last_compared: None,
-            has_refuted_address: false,
+            identities: Identities::default(),
             vivaldi: Vivaldi::default(),
             peer_coordinates: BTreeMap::new(),
             clock: Clock::default(),
@@ -144,7 +144,9 @@ impl Pool {
             outputs: VecDeque::new(),
             counters: Counters::default(),
             config,
-        }
+        };
+        this.follow_own_cluster();
+        this
     }
 
     /// Processes a packet. Malformed packets and messages are counted and dropped.
@@ -155,12 +157,23 @@ impl Pool {
         }
         self.counters.packets_received += 1;
         let pool = if bug!(G12) { None } else { Some(&*self.config.pool) };
-        let messages = match codec::open(packet, pool) {
+        let mut messages = match codec::open(packet, pool) {
             Ok(messages) => messages,
             Err(PacketError::OtherPool) => return self.counters.other_pools += 1,
             Err(PacketError::Version(_)) => return self.counters.versions += 1,
             Err(PacketError::Malformed(_)) => return self.counters.malformed += 1,
         };
+        let cluster = messages.take_cluster();
+        if self.is_foreign(cluster) {
+            return self.counters.other_pools += 1;
+        }
+        // A member with a new disk learns of the cluster that still expects its predecessor.
+        if cluster.is_some()
+            && self.identities.cluster.is_none()
+            && self.members.iter().all(|(_, it)| it.member.addr != from)
+        {
+            self.compare_with(from);
+        }
         let mut valid = Vec::new();
         for received in messages {
             match received {
@@ -236,6 +249,7 @@ impl Pool {
         if changed {
             self.broadcast_alive();
             self.report(Change::Update, self.me);
+            self.follow_own_cluster();
         }
         self.check_invariants();
     }
@@ -332,6 +346,7 @@ impl Pool {
         let mut packet =
             Vec::with_capacity(if has_queued { GOSSIP_LEN_USUAL } else { PACKET_LEN_USUAL });
         codec::begin(&mut packet, &self.config.pool);
+        self.identities.cluster.inspect(|it| codec::put_cluster(&mut packet, *it));
         messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
         if has_queued {
             let transmits_max = self.config.transmits_max(self.members.live());

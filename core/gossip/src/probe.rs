@@ -145,7 +145,8 @@ impl Pool {
             probe.nacks_wanted = if nack { others.len() as u32 } else { 0 };
         }
         // The network may lose or block packets, but not streams.
-        let ping = StreamMessage::Ping { seq, target };
+        let cluster = self.identities.cluster;
+        let ping = StreamMessage::Ping { seq, target, cluster, asks_identity: None };
         self.begin_exchange(addr, Purpose::Ping { seq, slot }, &ping);
     }
 

@@ -19,11 +19,12 @@ use tribune_base::hash::fnv1a_from;
 use tribune_base::time::Duration;
 
 use crate::exchange::Purpose;
+use crate::identity::{Sighting, Source, Verdict};
 use crate::lamport::LTime;
 use crate::member::{Identity, Member, Record, State, StateVersion, Status};
 use crate::member_table::{BUCKETS, bucket};
 use crate::message::{Alive, Event};
-use crate::output::{Change, JoinError};
+use crate::output::{Change, JoinError, Refusal};
 use crate::pool::Pool;
 use crate::state::{Intent, alive};
 use crate::stream::{Entry, StreamMessage, Sync, SyncResponse};
@@ -92,15 +93,22 @@ impl Pool {
         response: StreamMessage,
         join: bool,
     ) -> Result<usize, JoinError> {
+        if let StreamMessage::Foreign(other) = &response {
+            return Err(self.on_foreign(addr, other));
+        }
         let StreamMessage::SyncResponse(response) = response else {
             return Err(JoinError::Malformed);
         };
         let SyncResponse { me, ltimes, differing, entries, events_known, events } = *response;
         // The other member may belong to a pool that this one must not join.
-        if *me.alive.name != *self.name
-            && let Some(reason) = self.refusal(&me.alive)
-        {
-            return Err(JoinError::Refused(reason));
+        if let Some(other) = me.alive.identity().filter(|it| it.name != self.name) {
+            match self.judge(&me.alive, &other, Source::Claimant(&|_| false)) {
+                Verdict::Granted | Verdict::Waits(None) => {}
+                Verdict::Waits(Some(it)) | Verdict::Refused(it) => {
+                    return Err(JoinError::Refused(it));
+                }
+                Verdict::Foreign => return Err(self.on_foreign(addr, &me.alive)),
+            }
         }
         self.witness(ltimes);
         let mut added = usize::from(self.merge(&me, true));
@@ -128,12 +136,31 @@ impl Pool {
         Ok(added)
     }
 
+    /// A member of another cluster has answered at `addr`. Returns why it cannot be joined.
+    pub(crate) fn on_foreign(&mut self, addr: SocketAddr, other: &Alive) -> JoinError {
+        let Some(other) = other.identity() else { return JoinError::Malformed };
+        let cluster = other.tags.origin().unwrap_or_default();
+        let pool = format!("{} of another cluster, {cluster}", self.config.pool).into();
+        let name = other.name.clone();
+        self.sight(Sighting::Foreign(addr, other));
+        JoinError::Refused(Refusal::Pool { name, pool })
+    }
+
+    /// Whether an entry of another cluster would affect a member of this one. After a cluster was rebuilt, its pool
+    /// only lists the former members as failed.
+    fn is_intrusion(&self, entry: &Entry) -> bool {
+        let known = self.members.find(&entry.alive.name).map(|it| &self.members.get(it).member);
+        known.is_none_or(|it| it.name != self.name && it.id != entry.alive.id)
+            && self.identities.cluster.is_some()
+            && entry.alive.identity().is_some_and(|it| self.is_foreign(it.tags.origin()))
+            && (entry.state.is_live() || known.is_some())
+    }
+
     /// Adds the entry of the other side if it still has another address, id or tags, so that the other side refutes
     /// it. Digests cover none of these, and a member that restarts may reach its old incarnation again.
     fn add_previous_entry(&self, other: &Entry, entries: &mut Vec<Entry>) {
-        let Alive { name, id, addr, .. } = &other.alive;
+        let name = &other.alive.name;
         let known = self.members.find(name).map(|it| self.members.get(it));
-        let known = known.filter(|it| it.member.id == *id || it.member.addr == *addr);
         let known = known.filter(|it| alive(&it.member) != other.alive);
         if entries.iter().all(|it| it.alive.name != *name) {
             entries.extend(known.map(|it| self.entry(it)));
@@ -162,6 +189,9 @@ impl Pool {
         let known = self.members.find(name).map(|it| self.members.get(it).version());
         if name == &*self.name && own {
             // The other side is this member itself, or has the same name.
+            return false;
+        }
+        if self.is_intrusion(entry) {
             return false;
         }
         let me = self.name.clone();
@@ -209,14 +239,12 @@ impl Pool {
         }
     }
 
-    /// Processes the pool's entry about this member from before a restart. Another live member with the same
-    /// name is reported as a conflict instead.
+    /// Processes the pool's entry about this member from before a restart.
     fn replace_own_entry(&mut self, entry: &Entry) {
-        let Alive { id, addr, incarnation, .. } = &entry.alive;
-        let local = self.local();
-        if entry.state.is_live() && *id != local.id && *addr != local.addr {
-            return self.on_own_name(&entry.alive);
+        if entry.state.is_live() {
+            self.sight_own_id(&entry.alive);
         }
+        let (local, incarnation) = (self.local(), &entry.alive.incarnation);
         let suspected = entry.state != State::Alive && local.incarnation <= *incarnation;
         if suspected || self.is_outdated(&entry.alive) {
             self.assert_alive(*incarnation);

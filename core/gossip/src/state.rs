@@ -7,10 +7,10 @@ use bytes::Bytes;
 use tribune_base::bug;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::hash::fnv1a;
-use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::broadcast::Subject;
+use crate::identity::{Source, Verdict};
 use crate::lamport::LTime;
 use crate::member::{Identity, Member, Record, State, StateVersion, Status, Tags};
 use crate::member_table::Slot;
@@ -37,13 +37,6 @@ pub(crate) enum Intent {
     Leave,
     /// To leave, after which all members forget it.
     Prune,
-}
-
-/// Whether a member may be in this pool.
-enum Admission {
-    New,
-    Known(Slot),
-    Refused(Refusal),
 }
 
 /// Whether this is a server with the name that servers have in the WAN pool: node, dot, datacenter.
@@ -76,56 +69,25 @@ impl Pool {
             return false;
         };
         let identity = Identity::new(&*alive.name, alive.id, alive.addr, tags);
-        let is_new = match self.admit(&identity) {
-            Admission::Refused(reason) => {
+        match self.judge(alive, &identity, Source::Hearsay) {
+            Verdict::Granted => {}
+            Verdict::Waits(_) | Verdict::Foreign => return false,
+            Verdict::Refused(reason) => {
                 self.report_conflict(identity.name, alive.addr, reason);
                 return false;
             }
-            Admission::Known(slot) => {
-                self.update(slot, identity, alive.incarnation);
-                false
-            }
-            Admission::New => {
-                self.add(identity, alive.incarnation);
-                true
-            }
-        };
+        }
+        match known {
+            Some(slot) => self.update(slot, identity, alive.incarnation),
+            None => self.add(identity, alive.incarnation),
+        }
         let subject = Some(Subject::member(&alive.name));
         self.rebroadcast(subject, received, || Message::Alive(alive.clone()));
-        is_new
-    }
-
-    /// Whether a member with this identity may be in this pool.
-    fn admit(&self, identity: &Identity) -> Admission {
-        if let Some(reason) = self.refuse_foreign(identity) {
-            return Admission::Refused(reason);
-        }
-        let name = || identity.name.clone();
-        if let Some(other) = self.members.find_id(identity.id) {
-            let other = self.members.get(other);
-            if other.member.name != identity.name && other.state.is_live() {
-                let other = other.member.name.clone();
-                return Admission::Refused(Refusal::NodeId { name: name(), other });
-            }
-        }
-        let Some(slot) = self.members.find(&identity.name) else { return Admission::New };
-        let record = self.members.get(slot);
-        // A member with the same id may change its address. Another one must wait until the name is
-        // free.
-        let is_other = record.member.addr != identity.addr && record.member.id != identity.id;
-        let is_name_taken = match record.state {
-            State::Alive | State::Suspect => true,
-            State::Dead => self.now.since(record.since) < self.config.dead_reclaim,
-            State::Left => false,
-        };
-        if is_other && is_name_taken && !bug!(G11) {
-            return Admission::Refused(Refusal::Name { name: name(), addr: record.member.addr });
-        }
-        Admission::Known(slot)
+        known.is_none()
     }
 
     /// Refuses members of another datacenter, and in the WAN pool all members that are not servers.
-    fn refuse_foreign(&self, identity: &Identity) -> Option<Refusal> {
+    pub(crate) fn refuse_misplaced(&self, identity: &Identity) -> Option<Refusal> {
         if self.config.servers_only && !is_server(identity) && !bug!(G12) {
             return Some(Refusal::NotServer { name: identity.name.clone() });
         }
@@ -134,35 +96,6 @@ impl Pool {
         };
         let (name, datacenter) = (identity.name.clone(), theirs.clone());
         (ours != theirs).then_some(Refusal::Datacenter { name, datacenter })
-    }
-
-    /// Why a member must not join, if there is a reason.
-    pub(crate) fn refusal(&self, alive: &Alive) -> Option<Refusal> {
-        let tags = cbor::decode::<Tags>(&alive.tags).ok()?;
-        let identity = Identity::new(&*alive.name, alive.id, alive.addr, tags);
-        match self.admit(&identity) {
-            Admission::Refused(reason) => Some(reason),
-            Admission::New | Admission::Known(_) => None,
-        }
-    }
-
-    /// Gives a name to the sender of an exchange, if the sender is preferred and the holder is not. Returns whether
-    /// the sender has got the name.
-    pub(crate) fn hand_over_name(
-        &mut self,
-        sender: &Alive,
-        is_preferred: &dyn Fn(NodeId) -> bool,
-    ) -> bool {
-        let Some(slot) = self.members.find(&sender.name) else { return false };
-        let Member { id, incarnation, .. } = self.members.get(slot).member;
-        if slot == self.me || is_preferred(id) || !is_preferred(sender.id) {
-            return false;
-        }
-        let Ok(tags) = self.intern(&sender.tags) else { return false };
-        let identity = Identity::new(&*sender.name, sender.id, sender.addr, tags);
-        // If the holder's incarnation is greater, the response makes the sender exceed it.
-        self.update(slot, identity, incarnation.max(sender.incarnation));
-        true
     }
 
     /// Adds a new member, and applies earlier messages about it.
@@ -215,24 +148,7 @@ impl Pool {
 
     /// Processes an `Alive` message with the name of this member.
     pub(crate) fn on_own_name(&mut self, alive: &Alive) {
-        let member = self.local();
-        if alive.addr != member.addr && alive.id == member.id {
-            // The entry is from before this member has moved. A running copy of it would answer the refutation
-            // with its own, so there is only one.
-            if alive.incarnation < member.incarnation {
-                return;
-            }
-            if !std::mem::replace(&mut self.has_refuted_address, true) {
-                return self.assert_alive(alive.incarnation);
-            }
-        }
-        let member = self.local();
-        if alive.addr != member.addr {
-            // Another agent has the same name. Neither refutes the other, because both would do so
-            // forever.
-            let (name, addr) = (self.name.clone(), member.addr);
-            return self.report_conflict(name.clone(), alive.addr, Refusal::Name { name, addr });
-        }
+        self.sight_own_id(alive);
         if self.is_outdated(alive) {
             self.assert_alive(alive.incarnation);
         }
@@ -496,7 +412,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
     use std::sync::Arc;
-    use tribune_base::id::Uuid;
+    use tribune_base::id::{NodeId, Uuid};
 
     #[test]
     fn only_servers_may_join_the_wan_pool() {

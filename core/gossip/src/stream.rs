@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::cbor;
+use tribune_base::id::ClusterId;
 
 use crate::codec;
 use crate::lamport::LTime;
@@ -23,11 +24,19 @@ pub(crate) enum StreamMessage {
         seq: u64,
         #[n(1)]
         target: Text,
+        /// The cluster of the sender.
+        #[n(2)]
+        cluster: Option<ClusterId>,
+        /// Whether the recipient describes itself, also if it has another name.
+        #[n(3)]
+        asks_identity: Option<bool>,
     },
     #[n(2)]
     Ack {
         #[n(0)]
         seq: u64,
+        #[n(1)]
+        me: Option<Alive>,
     },
     /// Starts a push/pull: see `push_pull`.
     #[n(3)]
@@ -47,6 +56,9 @@ pub(crate) enum StreamMessage {
     /// The request was not executed.
     #[n(7)]
     Refused(#[n(0)] Refusal),
+    /// The same, because the sender of this response belongs to another cluster.
+    #[n(8)]
+    Foreign(#[n(0)] Alive),
 }
 
 /// Digests of the members that the sender of a push/pull knows.
@@ -128,7 +140,11 @@ impl StreamMessage {
                 limit_lists(&mut it.entries, &mut it.events);
             }
             Self::Push { entries, events } => limit_lists(entries, events),
-            Self::Ping { .. } | Self::Ack { .. } | Self::PushResponse | Self::Refused(_) => {}
+            Self::Ping { .. }
+            | Self::Ack { .. }
+            | Self::PushResponse
+            | Self::Refused(_)
+            | Self::Foreign(_) => {}
         }
         self
     }
@@ -150,7 +166,8 @@ impl StreamMessage {
             | Self::Ack { .. }
             | Self::Push { .. }
             | Self::PushResponse
-            | Self::Refused(_) => None,
+            | Self::Refused(_)
+            | Self::Foreign(_) => None,
         }
     }
 }

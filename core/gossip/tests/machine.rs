@@ -13,8 +13,8 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::codec::{VERSION, open};
 use tribune_gossip::message::{Alive, Event, Message, SuspectMessage, Text};
 use tribune_gossip::{
-    Change, Config, EventError, Identity, LTime, MemberTable, Output, Pool, QueryOptions, Status,
-    Tags,
+    Change, Config, EventError, Identity, LTime, MemberTable, Output, Pool, QueryOptions, Sighting,
+    Status, Tags,
 };
 
 /// The members `a`, `b`, `c` and `d` of a complete pool.
@@ -551,17 +551,15 @@ fn a_push_pull_does_not_spread_counters_beyond_the_limit() {
 }
 
 #[test]
-fn a_member_refutes_its_previous_address_once() {
+fn a_member_refutes_and_reports_its_id_at_another_address() {
     let mut pool = pool();
-    let mut receive = |incarnation| {
+    let receive = |incarnation| {
         let Identity { id, tags, .. } = identity("a");
         let (name, addr, tags) = (Text::from("a"), identity("e").addr, cbor::encode(&tags));
         let alive = Message::Alive(Alive { incarnation, name, id, addr, tags });
         pool.handle_packet(Instant::START, identity("b").addr, packet(&[alive]));
-        let is_conflict = drain(&mut pool).0.iter().any(|it| matches!(it, Output::Conflict { .. }));
-        (pool.local().incarnation, is_conflict)
+        assert_eq!(pool.poll_sighting(), Some(Sighting::Copy(identity("a"), addr)));
+        pool.local().incarnation
     };
-    assert_eq!(receive(5), (6, false));
-    assert_eq!(receive(5), (6, false));
-    assert_eq!(receive(7), (6, true), "a copy of this member runs");
+    assert_eq!([5, 5, 7].map(receive), [6, 6, 8]);
 }

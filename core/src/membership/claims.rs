@@ -2,6 +2,7 @@
 //!
 //! Any member can announce any name, id, address and tags. Where TLS proves roles, an agent therefore calls the
 //! announced address. Only a server can receive that call, and the agent uses its reply instead of the claim.
+//! Without TLS, a server does so if the address belongs to another server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,6 +14,7 @@ use tribune_gossip::{Member, Status};
 
 use super::{Membership, ServerTags};
 use crate::cx::Cx;
+use crate::event::Event;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Reply, ServerIdentity};
 
@@ -43,17 +45,27 @@ impl Claims {
     /// A call has ended. Returns the member as it describes itself, if it is a server and still alive.
     pub(crate) fn on_reply(
         &mut self,
-        now: Instant,
+        cx: &mut Cx,
         membership: &Membership,
         name: &str,
         reply: Option<Reply>,
     ) -> Option<Member> {
         let claim = self.0.get_mut(name)?;
-        claim.call_at = Some(now + claim.pause);
+        claim.call_at = Some(cx.now() + claim.pause);
         claim.pause = PAUSE_MAX.min(claim.pause * 2);
         let Reply::Identity(identity) = reply? else { return None };
-        let claimed = live_member(membership, name)
-            .filter(|it| *it.name == *identity.name && it.id == identity.id)?;
+        let claimed = live_member(membership, name)?;
+        if (&*claimed.name, claimed.id) != (&*identity.name, identity.id) {
+            // Outdated news has ended by then.
+            if claim.pause == PAUSE_MIN * 32 && claimed.id != identity.id {
+                let known = (identity.id.into(), identity.addr.to_string());
+                cx.event(Event::Conflict {
+                    known,
+                    claimed: (claimed.id.into(), claimed.addr.to_string()),
+                });
+            }
+            return None;
+        }
         let confirmed = Member { addr: identity.addr, tags: identity.tags, ..claimed.clone() };
         if confirmed == *claimed {
             self.0.remove(name);
@@ -92,6 +104,16 @@ impl Membership {
             evicted,
         }))
     }
+}
+
+/// Whether this server believes the news of a member only after it has asked that member.
+pub(crate) fn needs_confirmation(cx: &Cx, member: &Member) -> bool {
+    let is_taken = |it: ServerTags| {
+        it.address == cx.config().rpc_address()
+            || cx.directory.has_other_at(member.id.into(), &it.address)
+    };
+    cx.security().proves_roles()
+        || member.id != cx.config().id && ServerTags::of(member).is_some_and(is_taken)
 }
 
 fn live_member<'a>(membership: &'a Membership, name: &str) -> Option<&'a Member> {

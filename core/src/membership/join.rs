@@ -11,6 +11,8 @@ use tribune_api::agent::{Member, MemberStatus};
 use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
+use crate::{Call, PoolKind};
+
 /// Decides when to join one pool. Its actions may run at the same time.
 #[derive(Debug)]
 pub struct Joiner {
@@ -53,9 +55,9 @@ pub struct RetryPolicy {
 /// What the shell does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Action {
-    /// Submit [`Call::NeedsRejoin`](crate::Call::NeedsRejoin), and pass the reply to [`Joiner::on_checked`].
+    /// Submit [`Call::NeedsRejoin`], and pass the reply to [`Joiner::on_checked`].
     Check,
-    /// Submit [`Call::Join`](crate::Call::Join) with these addresses, and then call [`Joiner::on_joined`].
+    /// Submit [the call](Source::call) for these addresses, and then call [`Joiner::on_joined`].
     Join(Source),
 }
 
@@ -173,6 +175,16 @@ impl Joiner {
         self.retry_at = now + self.pause;
         let is_sooner = self.settings.is_client && self.check_at < self.retry_at;
         self.check_at = if is_sooner { self.check_at } else { self.retry_at };
+    }
+}
+
+impl Source {
+    /// The call that joins addresses from this source.
+    pub const fn call(self, pool: PoolKind, addrs: Vec<SocketAddr>) -> Call {
+        match self {
+            Self::Stored => Call::Rejoin { pool, addrs },
+            Self::All | Self::Names => Call::Join { pool, addrs },
+        }
     }
 }
 

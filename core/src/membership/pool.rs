@@ -17,8 +17,8 @@ use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{ClusterId, NodeId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{
-    EventError, ExchangeId, Identity, Member, MemberEvent, Output as PoolOutput, Pool, Query,
-    Status, UserEvent,
+    EventError, ExchangeId, Identity, JoinError, Member, MemberEvent, Output as PoolOutput, Pool,
+    Query, Sighting, Status, UserEvent,
 };
 use tribune_state::{Format, Snapshot};
 
@@ -40,6 +40,8 @@ pub(crate) struct Gossip {
     pool: Pool,
     /// The address at which other members reach this one.
     addr: SocketAddr,
+    /// When a message of another member has last arrived.
+    heard_at: Instant,
     joins: Vec<Join>,
     queries: KeyringQueries,
     encryption: Encryption,
@@ -58,7 +60,7 @@ pub(crate) enum PoolEvent {
     /// A member has sent a user event.
     User(UserEvent),
     /// All addresses of a client's request to join have been tried.
-    Joined(RequestId, Result<(), Error>),
+    Joined(RequestId, JoinOutcome),
     /// The members have answered a request about the keyring.
     Keyring(Outcome),
     /// A server of another datacenter has a request about the keyring of this one.
@@ -75,15 +77,26 @@ struct Join {
     id: RequestId,
     /// The addresses without a result.
     waiting: Vec<SocketAddr>,
-    joined: usize,
+    joined: Vec<SocketAddr>,
+    silent: Vec<SocketAddr>,
     errors: Vec<String>,
+}
+
+/// The end of such a request.
+#[derive(Debug)]
+pub(crate) struct JoinOutcome {
+    pub(crate) result: Result<(), Error>,
+    /// The addresses that were joined.
+    pub(crate) joined: Vec<SocketAddr>,
+    /// Those that gave no answer, not even a refusal.
+    pub(crate) silent: Vec<SocketAddr>,
 }
 
 impl Gossip {
     /// Creates the LAN pool, with this agent as its only member.
     pub(super) fn lan(cx: &Cx, seed: u64) -> Self {
         let config = cx.config();
-        let addr = SocketAddr::new(config.ip(), config.serf_lan_port);
+        let addr = config.lan_address();
         let settings = (config.gossip.clone(), config.encryption);
         Self::new(PoolKind::Lan, settings, (&config.name, cx), addr, seed)
     }
@@ -107,11 +120,12 @@ impl Gossip {
     ) -> Self {
         let (config, now) = (cx.config(), cx.now());
         let settings = tribune_gossip::Config { started: config.started, ..settings };
-        let own = Identity::new(name, config.id, addr, shared(&config.tags(cx.formats)));
+        let own = Identity::new(name, config.id, addr, shared(&cx.tags()));
         Self {
             kind,
             pool: Pool::new(settings, own, seed, now),
             addr,
+            heard_at: now,
             joins: Vec::new(),
             queries: KeyringQueries::default(),
             encryption,
@@ -122,13 +136,13 @@ impl Gossip {
     }
 
     pub(super) fn on_packet(&mut self, now: Instant, from: SocketAddr, packet: Bytes) {
+        self.heard_at = now;
         self.pool.handle_packet(now, from, packet);
     }
 
     /// Processes a message of a member that was too long for a packet. Returns the answer.
     ///
-    /// A server of the Raft configuration gets its name at once. Outdated news of its predecessor would otherwise keep
-    /// it out until the name is free, and an election may need its vote.
+    /// A server of the Raft configuration gets its name also from a namesake that runs: an election may need its vote.
     pub(super) fn on_exchange(
         &mut self,
         cx: &Cx,
@@ -137,6 +151,7 @@ impl Gossip {
     ) -> Option<Reply> {
         let is_in_raft = |id: NodeId| cx.directory.member_address(id.into()).is_some();
         let payload = self.pool.handle_exchange_preferring(cx.now(), from, payload, is_in_raft)?;
+        self.heard_at = cx.now();
         Some(Reply::Exchange { pool: self.kind, payload })
     }
 
@@ -146,6 +161,9 @@ impl Gossip {
             Some(Reply::Exchange { payload, .. }) => Some(payload),
             Some(_) | None => None,
         };
+        if answer.is_some() {
+            self.heard_at = now;
+        }
         self.pool.exchanged(now, id, answer);
     }
 
@@ -160,13 +178,14 @@ impl Gossip {
     /// Joins the members at some addresses for a client. [`PoolEvent::Joined`] follows.
     pub(super) fn join(&mut self, now: Instant, id: RequestId, addrs: Vec<SocketAddr>) {
         if addrs.is_empty() {
-            let error = Error::bad("no address to join");
-            return self.events.push_back(PoolEvent::Joined(id, Err(error)));
+            let result = Err(Error::bad("no address to join"));
+            let outcome = JoinOutcome { result, joined: Vec::new(), silent: Vec::new() };
+            return self.events.push_back(PoolEvent::Joined(id, outcome));
         }
         // All agents may have the same list of addresses, so joining the agent's own address succeeds.
         let (own, waiting): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|it| *it == self.addr);
         self.pool.join(now, waiting.iter().copied());
-        self.joins.push(Join { id, waiting, joined: own.len(), errors: Vec::new() });
+        self.joins.push(Join { id, waiting, joined: own, silent: Vec::new(), errors: Vec::new() });
         self.finish_joins();
     }
 
@@ -175,6 +194,33 @@ impl Gossip {
         if !addrs.is_empty() {
             self.pool.join(now, addrs);
         }
+    }
+
+    /// Whether no message has arrived during several probes, which is less than it takes to declare a member dead.
+    pub(crate) fn is_deaf(&self, now: Instant) -> bool {
+        self.heard_at + self.pool.config().probe_interval * 3 < now
+    }
+
+    /// Whether the member with this name has not itself answered the last probe.
+    pub(crate) fn is_silent(&self, name: &str) -> bool {
+        self.pool.is_silent(name)
+    }
+
+    pub(crate) fn has_keys(&self) -> bool {
+        self.encryption != Encryption::Off
+    }
+
+    /// Whether news of the member with this id waits for the rule of identity.
+    pub(crate) fn is_disputed(&self, id: NodeId) -> bool {
+        self.pool.is_disputed(id)
+    }
+
+    pub(super) fn set_servers(&mut self, servers: BTreeMap<NodeId, SocketAddr>) {
+        self.pool.set_servers(servers);
+    }
+
+    pub(super) fn poll_sighting(&mut self) -> Option<Sighting> {
+        self.pool.poll_sighting()
     }
 
     /// Whether no other member is alive.
@@ -332,10 +378,7 @@ impl Gossip {
                     let call = Call::Exchange { pool: self.kind, from: self.addr, payload };
                     return Some(PoolEvent::Exchange { id, to, call, timeout });
                 }
-                PoolOutput::Joined { addr, result } => {
-                    let result = result.map(drop).map_err(|it| it.to_string());
-                    self.on_joined(addr, result);
-                }
+                PoolOutput::Joined { addr, result } => self.on_joined(addr, &result),
                 PoolOutput::Member(event) => return Some(PoolEvent::Member(event)),
                 PoolOutput::Event(event) => return Some(PoolEvent::User(event)),
                 PoolOutput::Conflict { name, other, reason } => {
@@ -392,12 +435,15 @@ impl Gossip {
         }
     }
 
-    fn on_joined(&mut self, addr: SocketAddr, result: Result<(), String>) {
+    fn on_joined(&mut self, addr: SocketAddr, result: &Result<usize, JoinError>) {
         for join in &mut self.joins {
             if join.waiting.contains(&addr) {
                 join.waiting.retain(|it| *it != addr);
-                match &result {
-                    Ok(()) => join.joined += 1,
+                join.silent.extend(
+                    matches!(result, Err(JoinError::Unreachable | JoinError::Busy)).then_some(addr),
+                );
+                match result {
+                    Ok(_) => join.joined.push(addr),
                     Err(why) => join.errors.push(format!("Failed to join {addr}: {why}")),
                 }
             }
@@ -409,8 +455,9 @@ impl Gossip {
     fn finish_joins(&mut self) {
         for join in self.joins.extract_if(.., |it| it.waiting.is_empty()) {
             let failed = || Error::Join(join.errors.join("; "));
-            let result = if join.joined == 0 { Err(failed()) } else { Ok(()) };
-            self.events.push_back(PoolEvent::Joined(join.id, result));
+            let result = if join.joined.is_empty() { Err(failed()) } else { Ok(()) };
+            let Join { id, joined, silent, .. } = join;
+            self.events.push_back(PoolEvent::Joined(id, JoinOutcome { result, joined, silent }));
         }
     }
 
@@ -526,6 +573,8 @@ pub(crate) struct ServerTags {
     pub(crate) leaving: bool,
     /// The cluster of the server.
     pub(crate) cluster: Option<ClusterId>,
+    /// The first id of that cluster. Earlier releases do not announce it.
+    pub(crate) origin: Option<ClusterId>,
 }
 
 impl ServerTags {
@@ -545,6 +594,7 @@ impl ServerTags {
             expect: tag("expect").and_then(|it| it.parse().ok()).unwrap_or_default(),
             fresh: tag("fresh").is_some(),
             leaving: tag("leaving").is_some(),
+            origin: member.tags.origin(),
             cluster: tag("cluster").and_then(|it| it.parse().ok()),
         })
     }

@@ -19,6 +19,7 @@ use super::directory::{LAG_MAX, ServerDirectory};
 use super::{Call, CallId, Forward, Reply, Request, RpcError};
 use crate::client::tokens;
 use crate::deadlines::Deadlines;
+use crate::identity::copies::Errand;
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
 use crate::pool_kind::PoolKind;
@@ -104,12 +105,25 @@ pub(crate) enum Origin {
     Keyring(PoolKind, u64),
     /// The claim that the member with this name is a server.
     Claim(Arc<str>),
-    /// The leader, which asks a member whether it has a log. Its Raft configuration has this index.
-    LostLog(Index),
+    /// The leader, which asks a server before it changes the Raft configuration with this index.
+    Checkup(Index, Checkup),
+    /// The search for a second agent with one id.
+    Meeting(Errand),
+    /// This server, which may have missed a change of a pool's keys.
+    GossipKeys(PoolKind),
     /// The shell, which lacks a cluster key.
     ClusterKeys(RequestId),
     /// This server, which asks to be removed from the cluster.
     Removal,
+}
+
+/// What the leader wants to know of a server.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Checkup {
+    /// Whether it has lost its log, or has taken the address of a member.
+    Replacement,
+    /// Whether the server with this id may get a vote.
+    Promotion(ServerId),
 }
 
 /// The end of a call.
@@ -230,11 +244,14 @@ impl Calls {
         leader: Option<ServerId>,
     ) {
         let is_obsolete = |it: &PendingCall| {
+            let seeks_leader =
+                it.target == Target::AnyServer && matches!(it.call, Call::Propose(_));
             // A leader that was asked to transfer its leadership has done so, and will respond.
-            it.target == Target::Leader
-                && !it.transfers_leadership()
-                && !it.outlives_leader
-                && it.sent_to.as_ref().is_some_and(|(to, _)| Some(*to) != leader)
+            seeks_leader && leader.is_some()
+                || it.target == Target::Leader
+                    && !it.transfers_leadership()
+                    && !it.outlives_leader
+                    && it.sent_to.as_ref().is_some_and(|(to, _)| Some(*to) != leader)
         };
         self.interrupt(now, servers, RpcError::LeadershipLost, is_obsolete);
     }
@@ -487,7 +504,9 @@ impl Origin {
             | Self::Exchange(..)
             | Self::Keyring(..)
             | Self::Claim(_)
-            | Self::LostLog(_)
+            | Self::Checkup(..)
+            | Self::Meeting(_)
+            | Self::GossipKeys(_)
             | Self::Removal => None,
         }
     }

@@ -17,6 +17,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_raft::Configuration;
 use tribune_state::Format;
 
+use super::Origins;
 use crate::membership::ServerTags;
 
 /// The servers that this agent knows.
@@ -34,7 +35,12 @@ pub(crate) struct ServerDirectory {
     members: BTreeMap<ServerId, Arc<str>>,
     /// The addresses of the voters.
     voters: Arc<[String]>,
-    /// The cluster whose servers are called, if the pool of this datacenter has several.
+    /// The cluster in the Raft configuration of this server.
+    configured: Option<ClusterId>,
+    /// By datacenter, the first id of the cluster that gets requests. In another datacenter, that stays the same as
+    /// long as one of its servers answers.
+    origins: Origins,
+    /// The cluster whose servers a client agent calls, if a recovery has left several in its pool.
     cluster: Option<ClusterId>,
     /// The cluster to which one of its servers has changed, as in a recovery.
     successor: Option<ClusterId>,
@@ -96,10 +102,6 @@ impl KnownServer {
         (!self.is_alive(), now < self.unreachable_until)
     }
 
-    pub(crate) const fn failed_at(&self) -> Option<Instant> {
-        self.failed_at
-    }
-
     pub(crate) const fn is_alive(&self) -> bool {
         self.failed_at.is_none()
     }
@@ -116,6 +118,8 @@ impl ServerDirectory {
             displaced: BTreeMap::new(),
             members: BTreeMap::new(),
             voters: Arc::default(),
+            configured: None,
+            origins: BTreeMap::new(),
             cluster: None,
             successor: None,
             failures: 0,
@@ -128,6 +132,7 @@ impl ServerDirectory {
     pub(crate) fn set_configuration(&mut self, configuration: &Configuration) {
         let address = |id| configuration.address(id).map(|it| (id, Arc::from(it)));
         self.members = configuration.members().filter_map(address).collect();
+        self.configured = configuration.cluster();
         let voters = configuration.members().filter(|it| configuration.is_voter(*it));
         self.voters =
             voters.filter_map(|it| configuration.address(it).map(str::to_owned)).collect();
@@ -253,6 +258,7 @@ impl ServerDirectory {
     /// have nothing to do with each other. After a recovery, gossip lists the lost servers as alive for a while, so
     /// their silence is enough to follow the survivor.
     fn choose_cluster(&mut self) {
+        self.choose_origins();
         let alive = self.servers.values().filter(|it| it.is_alive());
         let is_lost = alive.clone().all(|it| it.tags.cluster != self.cluster || it.is_silent);
         self.cluster = self.successor.take_if(|_| is_lost).or(self.cluster);
@@ -260,6 +266,31 @@ impl ServerDirectory {
         if self.cluster.is_none_or(|it| !clusters.contains(&it)) {
             self.cluster = clusters.first().copied().or(self.cluster);
         }
+    }
+
+    fn choose_origins(&mut self) {
+        let remote = self.servers.values().filter(|it| it.datacenter != self.datacenter);
+        let named = remote.filter_map(|it| {
+            Some((&it.datacenter, it.tags.origin?, it.is_alive() && !it.is_silent))
+        });
+        let is_named =
+            |name: &Arc<str>, origin| named.clone().any(|it| (it.0, it.1) == (name, origin));
+        self.origins.retain(|name, origin| *name == self.datacenter || is_named(name, *origin));
+        for (name, origin, _) in named.clone().filter(|it| it.2) {
+            let known = self.origins.entry(Arc::clone(name)).or_insert(origin);
+            if named.clone().all(|it| it != (name, *known, true)) {
+                *known = origin;
+            }
+        }
+    }
+
+    /// Stores the cluster of this client agent.
+    pub(crate) fn set_origin(&mut self, origin: Option<ClusterId>) {
+        self.origins = origin.map(|it| (Arc::clone(&self.datacenter), it)).into_iter().collect();
+    }
+
+    pub(crate) const fn origins(&self) -> &Origins {
+        &self.origins
     }
 
     /// A call could not be delivered. For a while, other servers are called first, and of those that are
@@ -333,10 +364,13 @@ impl ServerDirectory {
         }
         let rank = |(_, it): &(ServerId, &KnownServer)| {
             let distance = it.distance.map_or(u32::MAX, distance_bucket);
-            (it.penalty(now), it.tags.fresh, distance, it.tie_breaker)
+            let is_foreign =
+                it.tags.origin.zip(self.origins.get(datacenter)).is_some_and(|it| it.0 != *it.1);
+            (is_foreign, it.penalty(now), it.tags.fresh, distance, it.tie_breaker)
         };
-        let same_cluster =
-            |it: &KnownServer| it.tags.cluster.is_none_or(|it| Some(it) == self.cluster);
+        let same_cluster = |it: &KnownServer| {
+            it.tags.cluster.is_none_or(|it| Some(it) == self.configured.or(self.cluster))
+        };
         let candidates = self.in_datacenter(datacenter);
         let candidates = candidates.filter(|(id, it)| !tried.contains(id) && same_cluster(it));
         candidates.min_by_key(rank).map(|(id, it)| (id, &it.address))
@@ -376,9 +410,10 @@ impl ServerDirectory {
         known.map(|it| &it.address).or_else(|| self.members.get(&id).filter(is_free))
     }
 
-    /// Whether a server is alive in its pool, even if another one has announced its address.
-    pub(crate) fn is_alive(&self, id: ServerId) -> bool {
-        self.get(id).is_some_and(KnownServer::is_alive) || self.displaced.contains_key(&id)
+    /// Whether messages for another server of this datacenter than `id` go to an address.
+    pub(crate) fn has_other_at(&self, id: ServerId, address: &str) -> bool {
+        let mut all = self.own_servers().map(|it| it.0).chain(self.members.keys().copied());
+        all.any(|it| it != id && self.address(it).is_some_and(|it| **it == *address))
     }
 
     /// Whether a server of this datacenter is known.

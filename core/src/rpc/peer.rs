@@ -3,12 +3,14 @@
 //! Both directions matter. Any member of a pool can announce that it is a server, and would then receive the
 //! log and the tokens of clients.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use tribune_base::bug;
+use tribune_base::id::ClusterId;
 
-use super::{Call, Forward, Frame, Recipient};
+use super::{Call, Forward, Frame, Recipient, Request};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
 
@@ -64,7 +66,49 @@ pub struct Route<'a> {
     pub recipients: Group<&'a str>,
 }
 
+/// How the agent at an address is related to its caller. Each kind may receive all that the previous one may.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Kinship {
+    /// It has the id of the caller: it is a copy, or the caller itself.
+    Twin,
+    /// It has not shown that it belongs to the caller's cluster.
+    Stranger,
+    /// It may execute the caller's requests.
+    Own,
+}
+
+/// By datacenter, the first id of the cluster whose servers may get an agent's requests.
+pub type Origins = BTreeMap<Arc<str>, ClusterId>;
+
+impl Kinship {
+    /// Of an agent that names this datacenter and these clusters in its handshake. A server without a cluster may begin
+    /// another one while a request waits there.
+    pub fn of(expected: &Origins, datacenter: &str, clusters: &[ClusterId]) -> Self {
+        if expected.get(datacenter).is_none_or(|it| clusters.contains(it)) {
+            Self::Own
+        } else {
+            Self::Stranger
+        }
+    }
+}
+
 impl Call {
+    /// How the recipient must be related to the caller at least.
+    pub const fn kinship(&self) -> Kinship {
+        if matches!(self, Self::Meet(_)) {
+            return Kinship::Twin;
+        }
+        let is_report = matches!(
+            self,
+            Self::Forward(Forward { request: Request::Report | Request::ReportFor(_), .. })
+        );
+        if is_report || matches!(self, Self::Exchange { .. }) {
+            Kinship::Stranger
+        } else {
+            Kinship::Own
+        }
+    }
+
     /// Between which agents the call may travel.
     pub fn route(&self) -> Route<'_> {
         use Group::{Agents, AllServers, Datacenter, Members, Node, Servers};
@@ -87,6 +131,11 @@ impl Call {
             Self::Keyring { pool: PoolKind::Wan, .. } => ("Keyring, WAN", AllServers, AllServers),
             Self::Poll(_) => ("Poll", Agents, Servers),
             Self::Identify => ("Identify", Agents, Servers),
+            Self::Meet(meeting) => match &meeting.node {
+                Some(node) => ("Meet a client agent", Agents, Node(&**node)),
+                None => ("Meet a server", Servers, Servers),
+            },
+            Self::GossipKeys(..) => ("GossipKeys", Servers, Servers),
             Self::ClusterKey => ("ClusterKey", Servers, Servers),
         };
         Route { name, senders, recipients }

@@ -106,7 +106,7 @@ impl Issuer<'_> {
         let node = &request.node;
         let join = |invitation: Option<Digest>| {
             let (holder, attempt) = (node.holder(self.version), request.attempt.digest());
-            Command::Join(Box::new(Join { holder, invitation, attempt }))
+            Box::new(Join { holder, invitation, attempt })
         };
         let is_certified = certified.as_ref().is_some_and(|it| it == node || bug!(S09));
         match &request.proof {
@@ -116,17 +116,19 @@ impl Issuer<'_> {
                 if !view.snapshot.all().invitations().any(|(it, _)| it.digest == digest) {
                     return Err(refused(INVALID_TOKEN));
                 }
-                Ok(commit(Caller::UNRESTRICTED, join(Some(digest))))
+                let command = if is_certified { Command::Rejoin } else { Command::Join };
+                Ok(commit(Caller::UNRESTRICTED, command(join(Some(digest)))))
             }
             Proof::AclToken(token) if !self.is_secure && !node.is_server => {
                 // An operator may create or correct the token while the agent tries again.
                 let caller = view.caller(token.as_ref().map(Secret::digest), now);
                 let caller =
                     caller.ok_or_else(|| EnrollError::Unavailable("ACL not found".to_owned()))?;
-                let checked =
-                    caller.permissions.check(|it| view.snapshot.needs(&join(None).into(), it));
+                let checked = caller
+                    .permissions
+                    .check(|it| view.snapshot.needs(&Command::Join(join(None)).into(), it));
                 checked.map_err(|it| EnrollError::Unavailable(caller.lacks(&it)))?;
-                Ok(commit(caller, join(None)))
+                Ok(commit(caller, Command::Join(join(None))))
             }
             Proof::Certificate if !node.is_server && is_certified => {
                 Ok(commit(Caller::UNRESTRICTED, self.confirmation(request)))

@@ -9,7 +9,8 @@ use tribune_api::error::Error;
 use tribune_api::plan::{Write, WriteAnswer};
 use tribune_base::id::NodeId;
 use tribune_base::secret::Secret;
-use tribune_state::trust::Holder;
+use tribune_base::time::WallTime;
+use tribune_state::trust::{GRACE, Holder};
 use tribune_state::{Entry, combine};
 
 use crate::{Call, Reply};
@@ -70,6 +71,13 @@ pub enum Proof {
     AclToken(#[n(0)] Option<Secret>),
 }
 
+impl Proof {
+    /// Whether a certificate that `expires` then still says which node asks. Only a recent one is a proof by itself.
+    pub fn counts_certificate(&self, expires: WallTime, now: WallTime) -> bool {
+        now < expires + GRACE || matches!(self, Self::JoinToken(_))
+    }
+}
+
 /// What a server grants to an agent.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
 pub struct Grant {
@@ -111,7 +119,8 @@ pub enum EnrollError {
 pub struct Enrollment {
     /// The request.
     pub request: Request,
-    /// The node in the verified certificate of the agent, which may have expired recently.
+    /// The node in the verified certificate of the agent, which may have expired: recently, or at any time beside
+    /// a join token.
     pub certified: Option<Node>,
     /// The address of the agent.
     pub address: IpAddr,

@@ -53,6 +53,10 @@ pub struct Application {
     asked_at: Instant,
     /// The addresses that have kept a request waiting. They are not asked again.
     silent: Vec<SocketAddr>,
+    /// Whether the agent has a previous certificate.
+    is_certified: bool,
+    /// Why a server has refused the join token alone, while it is asked again with that certificate.
+    refusal: Option<String>,
 }
 
 #[derive(Debug)]
@@ -69,8 +73,8 @@ enum Round {
 /// What the shell does next for an application.
 #[derive(Debug)]
 pub enum ApplicationStep {
-    /// Send the request, and pass the result to [`Application::on_answer`]. With [`Proof::Certificate`], present the
-    /// previous certificate and trust its authorities.
+    /// Send the request, and pass the result to [`Application::on_answer`]. If the application
+    /// [says so](Application::presents_certificate), present the previous certificate and trust its authorities.
     Ask(SocketAddr, Request),
     /// Log the reason, wait, and call [`Application::begin`].
     Pause(Duration, String),
@@ -103,7 +107,18 @@ impl Applicant {
     const fn apply(self, servers: Vec<SocketAddr>, round: Round) -> Application {
         let asked_at = Instant::START;
         let silent = Vec::new();
-        Application { applicant: self, servers, asked: 0, round, may_join: false, asked_at, silent }
+        let is_certified = matches!(round, Round::Certificate(_));
+        Application {
+            applicant: self,
+            servers,
+            asked: 0,
+            round,
+            may_join: false,
+            asked_at,
+            silent,
+            is_certified,
+            refusal: None,
+        }
     }
 }
 
@@ -121,6 +136,11 @@ impl Application {
     pub fn begin(&mut self, now: Instant) -> ApplicationStep {
         self.asked = 0;
         self.ask_next(EnrollError::Unavailable("no address of a server is known".to_owned()), now)
+    }
+
+    /// Whether the current request goes with the previous certificate.
+    pub const fn presents_certificate(&self) -> bool {
+        matches!(self.round, Round::Certificate(_)) || self.refusal.is_some()
     }
 
     /// Whether the last request has waited in vain. All servers may have moved, so the shell then calls
@@ -148,7 +168,19 @@ impl Application {
         answer: Result<Grant, EnrollError>,
         now: Instant,
     ) -> ApplicationStep {
+        let has_token = matches!(self.applicant.token, Some(Proof::JoinToken(_)));
+        let may_prove =
+            self.is_certified && has_token && !self.presents_certificate() && !bug!(I07);
+        // A server that no longer accepts the certificate ends the handshake, so the token goes alone at first.
+        let answer = match (self.refusal.take(), answer) {
+            (Some(reason), Err(EnrollError::Unavailable(_))) => Err(EnrollError::Refused(reason)),
+            (_, answer) => answer,
+        };
         match answer {
+            Err(EnrollError::Refused(reason)) if may_prove => {
+                (self.asked, self.refusal) = (self.asked - 1, Some(reason.clone()));
+                self.ask_next(EnrollError::Refused(reason), now)
+            }
             Ok(grant) => {
                 let confirmed =
                     if let Round::Certificate(it) = self.round { it } else { grant.version };

@@ -17,17 +17,25 @@
 //!
 //! A server without a log may have lost one, and with it its votes. It ignores Raft messages until it
 //! bootstraps a cluster here, or until the leader of an existing one admits it.
+//!
+//! A server with a log delays a bootstrap, even if only gossip knows of it: it may have the last copy of the data. So
+//! does a silent address in `retry_join`, until client agents have had the time to tell of such a server.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
+use tribune_api::diagnosis::{Finding, Severity};
+use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
+use tribune_gossip::Status;
 use tribune_raft::Configuration;
 
 use super::consensus::Consensus;
 use crate::cx::Cx;
 use crate::event::Event;
+use crate::membership::{Membership, ServerTags};
 use crate::message::ServerMessage;
 
 /// A message of the bootstrap protocol.
@@ -89,6 +97,12 @@ pub struct ServerAddress {
 pub(crate) struct Bootstrap {
     promise: Option<Promise>,
     proposal: Option<Proposal>,
+    /// When this server has first looked at its pool.
+    began: Option<Instant>,
+    /// Whether it waits for news of a silent address.
+    is_listening: bool,
+    /// The servers with a log, by name, and since when each has failed.
+    elders: BTreeMap<Arc<str>, (ServerId, Option<Instant>)>,
 }
 
 /// The group that this server may bootstrap a cluster with.
@@ -115,6 +129,52 @@ impl Proposal {
 }
 
 impl Bootstrap {
+    /// Finds the servers that delay a bootstrap.
+    pub(super) fn look_for_logs(
+        &mut self,
+        cx: &Cx,
+        membership: &Membership,
+        consensus: &Consensus,
+    ) {
+        let (now, before) = (cx.now(), std::mem::take(&mut self.elders));
+        if consensus.cluster().is_some() || bug!(I05) {
+            return;
+        }
+        self.is_listening =
+            now < *self.began.get_or_insert(now) + NEWS_MAX && membership.misses_told_address();
+        let servers =
+            membership.lan().members().filter_map(|it| Some((it, ServerTags::of(it)?.fresh)));
+        let (new, old): (Vec<_>, Vec<_>) =
+            servers.filter(|it| it.0.status != Status::Left).partition(|it| it.1);
+        for (server, _) in old {
+            if !new.iter().any(|it| it.0.addr == server.addr && it.0.status == Status::Alive) {
+                let since = before.get(&server.name).and_then(|it| it.1).unwrap_or(now);
+                let failed = (server.status == Status::Failed).then_some(since);
+                self.elders.insert(Arc::clone(&server.name), (server.id.into(), failed));
+            }
+        }
+    }
+
+    /// Whether a group has to wait. Its own members have a log if they have got the `Begin` of an earlier proposal.
+    fn delays(&self, now: Instant, group: &[ServerAddress]) -> bool {
+        let mut elders =
+            self.elders.values().filter(|it| it.1.is_none_or(|it| now < it + FAILED_MAX));
+        self.is_listening || elders.any(|elder| group.iter().all(|it| it.id != elder.0))
+    }
+
+    /// The failed server for which this one waits.
+    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        let is_awaited =
+            |since: Instant| cx.now() < since + FAILED_MAX && 1 < cx.config().bootstrap_expect;
+        let (name, _) = self.elders.iter().find(|it| it.1.1.is_some_and(is_awaited))?;
+        let problem = format!(
+            "The server {name} is down, and may have the last copy of the data. Servers without data wait for it for a \
+             minute, and then begin an empty cluster."
+        );
+        let advice = "If its disk is intact, start it, and recover with raft/peers.json if it finds no majority.";
+        Some(Severity::Critical.finding("bootstrap_delayed", name, problem, advice))
+    }
+
     /// Proposes to bootstrap a cluster, if this server is the one to do it.
     pub(super) fn propose(&mut self, cx: &mut Cx, consensus: &mut Consensus) {
         if self.proposal.as_ref().is_some_and(|it| it.is_open(cx.now())) {
@@ -125,7 +185,7 @@ impl Bootstrap {
             first_voters(consensus)
         } else {
             match bootstrap_group(cx, consensus) {
-                Some(servers) if servers[0].id == own => servers,
+                Some(servers) if servers[0].id == own && !self.delays(cx.now(), &[]) => servers,
                 _ => return,
             }
         };
@@ -205,7 +265,7 @@ impl Bootstrap {
             && is_member(from)
             && servers.len() as u64 == cx.config().bootstrap_expect;
         let agrees = if consensus.cluster().is_none() {
-            fits && self.promise(cx, own, (from, round), servers)
+            fits && !self.delays(cx.now(), servers) && self.promise(cx, own, (from, round), servers)
         } else {
             has_only_begun(consensus) && first_voters(consensus) == servers
         };
@@ -236,8 +296,7 @@ impl Bootstrap {
 }
 
 /// The first voters of a new cluster: of the servers that have no log and expect as many, those with the
-/// lowest ids. `None` if there are too few, or if the pool has a server with a log, which belongs to a cluster
-/// that this server can join.
+/// lowest ids. `None` if there are too few.
 fn bootstrap_group(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>> {
     let expect = cx.config().bootstrap_expect;
     if expect < 2 || consensus.cluster().is_some() {
@@ -246,12 +305,7 @@ fn bootstrap_group(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>>
     let own = ServerAddress { id: consensus.raft().id(), address: cx.config().rpc_address() };
     let mut servers = vec![own];
     for (id, server) in cx.directory.own_servers() {
-        if !server.tags().fresh {
-            let failed = server.failed_at().is_some_and(|at| at + FAILED_MAX <= cx.now());
-            if !failed {
-                return None;
-            }
-        } else if server.is_alive() && server.tags().expect == expect {
+        if server.tags().fresh && server.is_alive() && server.tags().expect == expect {
             servers.push(ServerAddress { id, address: server.address().to_string() });
         }
     }
@@ -306,6 +360,9 @@ fn send(cx: &mut Cx, to: ServerId, message: BootstrapMessage) {
 
 /// How long a proposal is open. After that, the server makes a new one.
 const PROPOSAL_MAX: Duration = Duration::from_secs(1);
+
+/// How long client agents may take to reach a new server at the address of an old one.
+const NEWS_MAX: Duration = Duration::from_secs(4);
 
 /// How long a failed server with a log keeps others from bootstrapping a new cluster.
 const FAILED_MAX: Duration = Duration::from_secs(60);

@@ -100,6 +100,7 @@ impl Consensus {
             retry_at: Instant::NEVER,
         };
         this.update_directory(cx);
+        cx.origin = this.raft.configuration().clusters.first().copied();
         this
     }
 

@@ -4,13 +4,11 @@
 //! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
 //! blocked. Where TLS proves roles, only the servers that have confirmed their claims get here.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use tribune_base::id::{ClusterId, ServerId};
+use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Member, Status};
+use tribune_gossip::Member;
 use tribune_state::Format;
 
 use super::consensus::Consensus;
@@ -26,19 +24,17 @@ pub(super) struct Discovery {
     next: Instant,
     /// When this server last tried to join the members of the Raft configuration that are missing or silent.
     joined_at: Option<Instant>,
-    /// The addresses that servers have just left according to gossip, and until when this server joins them.
-    former: BTreeMap<SocketAddr, Instant>,
     announced: Announced,
-    /// The members that claim the id or the address of a server that still answers.
-    disputed: BTreeMap<Arc<str>, Member>,
-    /// The last claim that was reported as a conflict, and when.
-    reported: Option<((ServerId, String), Instant)>,
+    /// The entry with the Raft configuration that the pool knows.
+    shared: Option<Index>,
 }
 
 /// The member tags that change while a server runs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Announced {
     fresh: bool,
+    repairs: bool,
+    origin: Option<ClusterId>,
     acl: Option<&'static str>,
     leaving: bool,
     cluster: Option<ClusterId>,
@@ -47,14 +43,7 @@ struct Announced {
 
 impl Discovery {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            next: now,
-            joined_at: None,
-            former: BTreeMap::new(),
-            announced: Announced::default(),
-            disputed: BTreeMap::new(),
-            reported: None,
-        }
+        Self { next: now, joined_at: None, announced: Announced::default(), shared: None }
     }
 
     pub(super) const fn poll_timeout(&self) -> Instant {
@@ -66,7 +55,7 @@ impl Discovery {
         self.next <= now
     }
 
-    /// Checks the disputed members again, and joins the servers that are missing in the pool. `is_leaving`:
+    /// Joins the servers that are missing in the pool. `is_leaving`:
     /// this server leaves or stops, and joins no other.
     pub(super) fn handle_timeout(
         &mut self,
@@ -78,21 +67,9 @@ impl Discovery {
         let now = cx.now();
         let has_leader = consensus.raft().leader().is_some();
         self.next = now + if has_leader { INTERVAL } else { INTERVAL_LEADERLESS };
-        // The server whose id or address a member claims may be gone.
-        for (name, confirmed) in self.disputed.clone() {
-            match membership.lan().member(&name).filter(|it| it.status == Status::Alive) {
-                Some(_) if cx.security().proves_roles() => {
-                    _ = self.on_member(cx, consensus, &confirmed);
-                }
-                Some(member) => _ = self.on_member(cx, consensus, member),
-                None => _ = self.disputed.remove(&name),
-            }
-        }
         if self.joined_at.is_none_or(|it| it + JOIN_INTERVAL <= now) && !is_leaving {
             let mut addrs = addresses_to_join(cx, consensus);
             addrs.extend(addresses_to_remind(cx, consensus));
-            self.former.retain(|_, until| now < *until);
-            addrs.extend(self.former.keys());
             addrs.sort_unstable();
             addrs.dedup();
             self.joined_at = (!addrs.is_empty()).then_some(now);
@@ -103,25 +80,36 @@ impl Discovery {
     /// Announces in the member tags what has changed about this server. `leaving`: it leaves permanently.
     pub(super) fn announce(
         &mut self,
-        cx: &Cx,
+        cx: &mut Cx,
         membership: &mut Membership,
         consensus: &Consensus,
         leaving: bool,
     ) {
+        let (raft, all) = (consensus.raft(), consensus.raft().configuration());
+        if self.shared.replace(raft.configuration_index()) != self.shared {
+            let others = all.members().filter(|it| *it != raft.id());
+            let address = |id: ServerId| Some((id.into(), all.address(id)?.parse().ok()?));
+            membership.set_servers(others.filter_map(address).collect());
+        }
+        cx.origin = all.clusters.first().copied();
+        let (repairs, origin, acl) = (raft.is_repairing(), cx.origin, cx.config().acl_tag());
         let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
         let formats = cx.formats.tags().map(|it| it.1);
-        let announced = Announced { fresh, acl: cx.config().acl_tag(), leaving, cluster, formats };
+        let announced = Announced { fresh, repairs, origin, acl, leaving, cluster, formats };
         if announced == self.announced {
             return;
         }
-        let mut tags = cx.config().tags(cx.formats);
-        if formats != self.announced.formats {
+        let mut tags = cx.tags();
+        if (formats, origin) != (self.announced.formats, self.announced.origin) {
             membership.set_wan_tags(cx.now(), &tags);
         }
         self.announced = announced;
         let mut tag = |name: &str, value: String| tags.insert(name.to_owned(), value);
         if fresh {
             tag("fresh", "1".to_owned());
+        }
+        if repairs {
+            tag(REPAIR_TAG, "1".to_owned());
         }
         if leaving {
             tag("leaving", "1".to_owned());
@@ -134,27 +122,10 @@ impl Discovery {
 
     /// A member of the pool is alive, or has other tags. If it is another server, it can be called from now
     /// on. Returns whether it is one.
-    pub(super) fn on_member(
-        &mut self,
-        cx: &mut Cx,
-        consensus: &Consensus,
-        member: &Member,
-    ) -> bool {
+    pub(super) fn on_member(cx: &mut Cx, consensus: &Consensus, member: &Member) -> bool {
         let id = ServerId::from(member.id);
         let is_other = id != consensus.raft().id();
         let Some(tags) = ServerTags::of(member).filter(|_| is_other) else { return false };
-        if let Some(known) = answering_holder(cx, consensus, &self.disputed, id, &tags.address) {
-            let (claimed, now) = ((id, tags.address), cx.now());
-            let is_new = self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none();
-            // A server refutes its copy once, and the copy then repeats its claim.
-            let is_repeated = |it: &(_, Instant)| it.0 == claimed && now < it.1 + CONFLICT_INTERVAL;
-            if is_new && !self.reported.as_ref().is_some_and(is_repeated) {
-                self.reported = Some((claimed.clone(), now));
-                cx.event(Event::Conflict { known, claimed });
-            }
-            return false;
-        }
-        self.disputed.remove(&member.name);
         let is_new = cx.directory.get(id).is_none_or(|it| it.tags().cluster != tags.cluster);
         if is_new && consensus.is_foreign(id, &tags) {
             cx.event(Event::ForeignServer { id, address: tags.address.clone() });
@@ -168,53 +139,6 @@ impl Discovery {
         cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
         true
     }
-
-    /// Joins a live server at its known address, if gossip reports another one.
-    ///
-    /// Incarnations begin anew at each start, so the address from before a restart can replace the current one. The
-    /// server refutes that, but its refutation gets lost if it has an outdated address of this server too.
-    pub(super) fn check_move(&mut self, cx: &Cx, member: &Member) {
-        if let Some(known) = cx.directory.own_server(member.id.into()).filter(|it| it.is_alive())
-            && let Ok(addr) = known.address().parse::<SocketAddr>()
-            && ServerTags::of(member).is_some_and(|it| *it.address != **known.address())
-            && self.former.insert(addr, cx.now() + FORMER_ADDRESS_HOLD).is_none()
-        {
-            (self.next, self.joined_at) = (cx.now(), None);
-        }
-    }
-}
-
-/// The server that has this id or this address, if it is another one and has answered the leader a moment
-/// ago. One of the two is a copy, or is configured with a wrong address.
-fn answering_holder(
-    cx: &Cx,
-    consensus: &Consensus,
-    disputed: &BTreeMap<Arc<str>, Member>,
-    id: ServerId,
-    address: &str,
-) -> Option<(ServerId, String)> {
-    let raft = consensus.raft();
-    let own_address = cx.config().rpc_address();
-    if *address == *own_address {
-        return Some((raft.id(), own_address));
-    }
-    let peers = raft.peers();
-    let answers = |id: ServerId| {
-        let contact = peers.iter().find(|it| it.id == id).and_then(|it| it.contact);
-        contact.is_some_and(|at| cx.now() < at + raft.config().election_timeout)
-    };
-    // A server that has taken the address of another one answers the messages for that one. So servers that
-    // have exchanged their addresses all answer, and each of them announces another address.
-    let is_other_there =
-        |it: &ServerId| *it != id && cx.directory.address(*it).is_some_and(|at| **at == *address);
-    let pool = cx.directory.own_servers().map(|(it, _)| it);
-    if let Some(other) = pool.chain(raft.configuration().members()).find(is_other_there) {
-        let mut claims = disputed.values().filter(|it| ServerId::from(it.id) == other);
-        let has_moved = claims.any(|it| ServerTags::of(it).is_some_and(|it| it.address != address));
-        return (answers(other) && !has_moved).then(|| (other, address.to_owned()));
-    }
-    let known = cx.directory.own_server(id)?.address();
-    (**known != *address && answers(id)).then(|| (id, known.to_string()))
 }
 
 /// The addresses of the servers that do not answer this leader, or of all known ones if several elections have
@@ -260,6 +184,9 @@ pub(super) fn missing_servers<'a>(
     missing.filter_map(|id| configuration.address(id))
 }
 
+/// The member tag of a server that repairs its log.
+pub(super) const REPAIR_TAG: &str = "repairing";
+
 /// The interval of the periodic check.
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -268,9 +195,3 @@ const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
 
 /// The interval between attempts to join the servers that are missing in the pool, or silent.
 const JOIN_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How long the former address of a server is joined. It may soon belong to an agent of another cluster.
-const FORMER_ADDRESS_HOLD: Duration = Duration::from_secs(10);
-
-/// How long the same conflict is not reported again.
-const CONFLICT_INTERVAL: Duration = Duration::from_secs(30);

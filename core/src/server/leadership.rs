@@ -7,10 +7,12 @@ mod configuration;
 mod expiry;
 mod health;
 mod kv_replication;
+mod source;
 mod tombstone;
 
 use std::collections::BTreeMap;
 
+use tribune_api::diagnosis::Finding;
 use tribune_api::http::Response;
 use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
@@ -19,18 +21,21 @@ use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
 use tribune_state::{
-    Autopilot as Settings, Entry, Permit, autopilot as settings, history, kv_history, mesh,
+    Autopilot as Settings, Entry, Format, Permit, autopilot as settings, history, kv_history, mesh,
 };
 
 use super::consensus::{Consensus, LeaderClock};
+use super::contact::GossipContact;
+use super::discovery::REPAIR_TAG;
 use super::operator;
 use super::replica::Replica;
-use super::write::Writes;
+use super::write::{Writes, usable_format};
 use crate::cx::Cx;
 use crate::membership::{Membership, ServerTags};
 use crate::pending::Proposer;
 use crate::pool_kind::PoolKind;
-use crate::rpc::ServerIdentity;
+use crate::rpc::calls::{Checkup, Origin, Target};
+use crate::rpc::{Call, ServerIdentity};
 use acl::AclDuties;
 pub(super) use autopilot::ServerObservation;
 use autopilot::{Autopilot, Decision};
@@ -63,6 +68,7 @@ pub(crate) struct LeaderContext<'a> {
     pub(super) consensus: &'a mut Consensus,
     pub(super) replica: &'a Replica,
     pub(super) writes: &'a mut Writes,
+    pub(super) contact: &'a GossipContact,
 }
 
 impl LeaderContext<'_> {
@@ -79,7 +85,7 @@ impl LeaderContext<'_> {
     ) -> Result<Index, ProposeError> {
         let entry = entry.into();
         let mut entry = self.writes.expand(self.replica, &entry).unwrap_or(entry);
-        assert!(entry.format() <= self.replica.view().format(), "a duty has used a new format");
+        assert!(entry.format() <= self.usable_format(), "a duty has used a new format");
         self.writes.propose(
             self.cx,
             self.consensus,
@@ -89,9 +95,29 @@ impl LeaderContext<'_> {
         )
     }
 
+    /// The newest format that all servers can apply.
+    fn usable_format(&self) -> Format {
+        usable_format(self.cx, self.consensus, self.replica)
+    }
+
     /// Changes the Raft configuration. If that is not possible now, a later comparison tries again.
     fn change_configuration(&mut self, change: Change) {
         _ = self.consensus.change(self.cx, change);
+    }
+
+    /// Removes a server that no longer runs, also from the pool. Its members should not try to reconnect to it.
+    fn remove_dead(&mut self, id: ServerId) {
+        self.change_configuration(Change::Remove(id));
+        let member = self.membership.lan().members().find(|it| id == it.id.into());
+        if let Some(name) = member.map(|it| it.name.clone()) {
+            _ = self.membership.force_leave(self.cx, PoolKind::Lan, &name, false);
+        }
+    }
+
+    /// Asks a server to describe itself, because its tags in the pool may be old.
+    fn ask(&mut self, id: ServerId, checkup: Checkup) {
+        let origin = Origin::Checkup(self.consensus.raft().configuration_index(), checkup);
+        self.cx.call(Call::Identify, Target::Server(id), origin, self.cx.now() + REPLY_MAX);
     }
 }
 
@@ -150,7 +176,9 @@ impl Leadership {
         self.expiry.handle_timeout(leader);
         self.health.handle_timeout(leader);
         self.tombstones.handle_timeout(leader);
-        self.run_autopilot(leader);
+        if self.autopilot.poll_timeout() <= leader.cx.now() {
+            self.run_autopilot(leader);
+        }
         self.catalog.handle_timeout(leader);
         self.acl.advance(leader);
         self.replication.advance(leader);
@@ -173,6 +201,7 @@ impl Leadership {
         if has_configuration {
             self.update_configuration(leader);
             self.compare_members_at(leader.cx.now());
+            self.run_autopilot(leader);
         }
         self.catalog.on_applied(leader);
         self.health.on_applied(leader);
@@ -197,14 +226,23 @@ impl Leadership {
         *first
     }
 
-    /// A member that may have lost its log has described itself.
+    /// A server has described itself, to a call under the configuration with this index.
     pub(super) fn on_identity(
         &self,
         leader: &mut LeaderContext<'_>,
-        asked_at: Index,
+        (asked_at, checkup): (Index, Checkup),
         server: &ServerIdentity,
     ) {
-        self.configuration.on_identity(leader, asked_at, server);
+        if asked_at != leader.consensus.raft().configuration_index() {
+            return;
+        }
+        match checkup {
+            Checkup::Replacement => self.configuration.on_identity(leader, server),
+            // Until its repair ends, a voter may refuse each candidate.
+            Checkup::Promotion(id)
+                if id != server.id.into() || server.tags.contains_key(REPAIR_TAG) => {}
+            Checkup::Promotion(id) => leader.change_configuration(Change::Promote(id)),
+        }
     }
 
     /// The check of an external node has run.
@@ -257,6 +295,11 @@ impl Leadership {
         self.replication.status(now)
     }
 
+    /// The replications that are paused.
+    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
+        self.replication.findings().chain(self.acl.finding())
+    }
+
     /// The health of the servers.
     pub(super) const fn autopilot(&self) -> &Autopilot {
         &self.autopilot
@@ -280,23 +323,18 @@ impl Leadership {
     /// Checks the health of the servers, and promotes or removes one if necessary.
     fn run_autopilot(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
-        if now < self.autopilot.poll_timeout() {
-            return;
-        }
         let mut servers = operator::observe_servers(leader.cx, leader.consensus);
         add_pool_view(&mut servers, leader.membership);
         let (_, row) = leader.replica.view().all().autopilot();
         let settings = row.map_or_else(|| &leader.cx.config().autopilot, |it| &it.settings);
         let last = leader.consensus.raft().last();
-        match self.autopilot.check(now, settings, last, &servers) {
-            Some(Decision::Promote(id)) => leader.change_configuration(Change::Promote(id)),
-            Some(Decision::Remove(id)) => {
-                leader.change_configuration(Change::Remove(id));
-                // The members of the pool should not try to reconnect to the server.
-                if let Some(name) = leader.cx.directory.get(id).map(|it| it.name().to_owned()) {
-                    _ = leader.membership.force_leave(leader.cx, PoolKind::Lan, &name, false);
-                }
-            }
+        // Between two checks, a promotion may have waited for another change.
+        let decision = self.autopilot.check(now, settings, last, &servers);
+        let promotion =
+            || self.autopilot.server_to_promote(now, settings, &servers).map(Decision::Promote);
+        match decision.or_else(promotion) {
+            Some(Decision::Promote(id)) => leader.ask(id, Checkup::Promotion(id)),
+            Some(Decision::Remove(id)) => leader.remove_dead(id),
             None => {}
         }
     }
@@ -314,3 +352,6 @@ fn add_pool_view(servers: &mut [ServerObservation], membership: &Membership) {
         }
     }
 }
+
+/// How long a server may take to describe itself.
+const REPLY_MAX: Duration = Duration::from_secs(5);

@@ -76,12 +76,17 @@ impl Writes {
         let PendingWrite { write, mark, .. } = &pending;
         if can_propose(cx, consensus, (&write.entry, *mark)) {
             self.propose_write(cx, consensus, replica, id, pending);
-        } else if consensus.other_leader().is_some() {
+        } else if consensus.other_leader().is_some() || asks_others(cx, consensus, *mark) {
             let entry = Envelope { mark: *mark, ..Envelope::default() }
                 .encode(intentions::guarded(&write.entry).as_ref().unwrap_or(&write.entry));
             let proposal = Proposal { entry, token: write.caller.token, sync: None };
-            self.forward(proposal, Proposer::Client(id));
             let deadline = cx.now() + cx.config().hold_max;
+            if consensus.other_leader().is_some() {
+                self.forward(proposal, Proposer::Client(id));
+            } else {
+                let origin = Origin::Proposals { proposers: vec![Proposer::Client(id)], len: 0 };
+                cx.call(Call::Propose(vec![proposal]), Target::AnyServer, origin, deadline);
+            }
             cx.pending.wait(id, Pending::ForwardedWrite(pending), deadline);
         } else {
             consensus.hold(cx, id, ServerRequest::Write(pending));
@@ -136,7 +141,12 @@ impl Writes {
         let changes_mesh = intentions::is_of_mesh(permit.entry_mut())
             && !mark.is_some_and(|it| self.is_late(replica, it));
         let of_mesh = changes_mesh.then(|| permit.entry_mut().clone());
-        let envelope = Envelope { format: usable_format(cx, consensus, replica), mark };
+        let mut format = replica.view().format();
+        // Each write gains from receipts. A later format waits for an entry that needs it.
+        if format < Format::SECOND {
+            format = usable_format(cx, consensus, replica).min(Format::SECOND);
+        }
+        let envelope = Envelope { format, mark };
         let (at, len) = consensus.propose(cx, &mut permit, envelope)?;
         if let Some(entry) = of_mesh {
             self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
@@ -541,10 +551,20 @@ impl Writes {
 }
 
 /// Whether this server leads, and knows the tokens, intentions and format that it needs. A new leader may not have
-/// applied the last revocation yet.
+/// applied the last revocation yet. One with a full disk leaves the entry to its successor, while it may get one.
 fn can_propose(cx: &Cx, consensus: &Consensus, (entry, mark): (&Entry, Option<Mark>)) -> bool {
     let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry) || mark.is_some();
-    if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
+    let hands_over = consensus.is_disk_full() && consensus.is_transferring();
+    !hands_over && if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
+}
+
+/// Whether an inquiry goes to other servers, because this one may no longer learn of a leader: it may be removed.
+fn asks_others(cx: &Cx, consensus: &Consensus, mark: Option<Mark>) -> bool {
+    let raft = consensus.raft();
+    let silence = cx.now().since(raft.leader_contact().unwrap_or_default());
+    mark.is_some_and(|it| it.is_inquiry)
+        && raft.leader().is_none()
+        && cx.config().hold_max <= silence
 }
 
 /// Checks that all servers of the Raft configuration can apply an entry.
@@ -562,8 +582,8 @@ fn check_format(
     }
 }
 
-/// The format of this leader's entries: that of the state, or a newer one once all servers run and support it.
-fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -> Format {
+/// The newest format for this leader's entries: that of the state, or a newer one once all servers run and support it.
+pub(super) fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -> Format {
     let (format, raft) = (replica.view().format(), consensus.raft());
     if cx.formats.max() <= format {
         return format;

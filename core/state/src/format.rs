@@ -4,10 +4,12 @@
 //! | --- | --- |
 //! | 1 | all tables and commands. Data of format [`zero`] is converted to it |
 //! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
+//! | 3 | the table [`source`](crate::source); [`Rejoin`](crate::trust::Command::Rejoin) |
 //!
 //! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
-//! leader writes entries in the format of the state, or in a newer one as soon as all servers run and announce that.
-//! Until then, it refuses an entry that needs the newer one.
+//! leader writes entries in the format of the state, or in format 2 as soon as all servers run and announce that.
+//! Format 3 waits for an entry that needs it too, so most clusters can still go back to the previous release. The
+//! leader refuses an entry whose format some server lacks.
 //!
 //! A [backup](crate::Snapshot::to_backup) has format 1, which can hold all rows, so that earlier releases restore it.
 //! Agents send each other entries in the oldest format that suffices.
@@ -20,7 +22,7 @@
 //! 1. Raise [`Format::NEWEST`], once per release.
 //! 2. Return the new number from [`Table::format`](crate::table::Table::format) for the commands concerned.
 //! 3. Save new records and fields only in a state of that format. A backup that has any needs the format too.
-//! 4. A duty of the leader proposes such a command only when the state already has its format.
+//! 4. A duty of the leader proposes such a command only when all servers support its format.
 //! 5. Add the bytes to `tests/formats.rs`, and a data directory to the process tests in `released.rs`.
 
 pub(crate) mod fields;
@@ -41,8 +43,11 @@ impl Format {
     /// The format with [receipts](crate::receipt).
     pub const SECOND: Self = Self(2);
 
+    /// The format with the [sources](crate::source) of replicated rows.
+    pub const THIRD: Self = Self(3);
+
     /// The newest format that this release supports.
-    pub const NEWEST: Self = Self::SECOND;
+    pub const NEWEST: Self = Self::THIRD;
 
     /// The format of an encoded entry of any release. `None`: the bytes are not an entry.
     pub fn of_entry(bytes: &[u8]) -> Option<Self> {

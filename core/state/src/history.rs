@@ -136,6 +136,13 @@ impl Default for Contents {
     }
 }
 
+impl Snapshot {
+    /// The time of this cluster's first entry. Neither a recovery nor a restore changes it.
+    pub fn founded(&self) -> Option<WallTime> {
+        self.history.times.first().map(|it| *it.1)
+    }
+}
+
 impl table::Table for Table {
     type Command = Command;
     type Record = Record;

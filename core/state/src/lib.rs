@@ -26,7 +26,7 @@
 //!
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
 //! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`],
-//! [`mesh`] (configuration entries and intentions), [`mass_failure`], [`acl`], [`trust`],
+//! [`mesh`] (configuration entries and intentions), [`mass_failure`], [`acl`], [`trust`], [`source`],
 //! [`history`] (of health and leaders) and [`kv_history`] (of keys). [`txn`] has the operations of
 //! transactions, and [`restore`] those that restore a backup. [`watch`] parks blocking queries,
 //! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
@@ -37,8 +37,8 @@
 //!    `Table` that implements [`table::Table`], and its look-ups as methods of [`Reader`]. They check each
 //!    row with `Reader::sees`. If no resource of the access rules fits, use `Resource::Operator`. For many
 //!    rows, use a `Tree` as [`coordinate`] does. A topic for each row needs [`table::Table::index`].
-//! 2. Declare the module here, and add a line to `tables!` in `table.rs`. Any number from 1 to 15 that is
-//!    not listed there is free.
+//! 2. Declare the module here, and add a line to `tables!` in `table.rs`. The header of a snapshot has
+//!    room for the numbers up to 15, so a further table needs a longer one.
 //! 3. If clients write its rows, add a [`restore::Part`] for them. Backups contain all tables, but a restore
 //!    writes only those parts.
 //! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
@@ -78,6 +78,7 @@ pub mod session;
 mod shared;
 mod size;
 pub mod snapshot;
+pub mod source;
 pub mod store;
 pub mod table;
 pub mod trust;

@@ -256,11 +256,12 @@ fn invalid(problem: impl ToString) -> Refusal {
 }
 
 impl Snapshot {
-    /// The state as a backup contains it: without receipts and an upload in progress, and in format 1, so that earlier
+    /// The state as a backup contains it: without receipts, sources and an upload in progress, and in format 1, so that earlier
     /// releases can restore it.
     #[must_use]
     pub fn to_backup(&self) -> Self {
-        Self { restore: Table::default(), receipts: None, format: Format::FIRST, ..self.clone() }
+        let (restore, source) = Default::default();
+        Self { restore, source, receipts: None, format: Format::FIRST, ..self.clone() }
     }
 
     /// The [size](Self::size) of the rows of a backup that is being uploaded.

@@ -352,4 +352,5 @@ tables! {
     12 mesh          Mesh
     13 history       History
     14 mass_failure  MassFailure
+    15 source        Source
 }

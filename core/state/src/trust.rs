@@ -144,6 +144,9 @@ pub enum Command {
     /// Sets the next version of the keys, unless a stage of a rotation still waits for a holder.
     #[n(7)]
     SetKeys(#[n(0)] Keys),
+    /// Like [`Join`](Self::Join), for a node that has shown its expired certificate. Its own rows are not in its way.
+    #[n(8)]
+    Rejoin(#[n(0)] Box<Join>),
 }
 
 /// The request of a node for its first certificate.
@@ -206,9 +209,18 @@ impl table::Table for Table {
             // A server has full control of the cluster.
             Command::Invite(..)
             | Command::Join(_)
+            | Command::Rejoin(_)
             | Command::Confirm(_)
             | Command::Rotate
             | Command::SetKeys(_) => needs.write(Resource::Acl, ""),
+        }
+    }
+
+    fn format(command: &Command) -> crate::Format {
+        if matches!(command, Command::Rejoin(_)) {
+            crate::Format::THIRD
+        } else {
+            crate::Format::FIRST
         }
     }
 
@@ -217,7 +229,8 @@ impl table::Table for Table {
         match command {
             Command::Invite(invitation, ttl) => tx.state.trust.invite(invitation, *ttl, now),
             Command::Revoke(digest) => tx.state.trust.revoke(digest),
-            Command::Join(join) => apply::join(tx.state, join, now),
+            Command::Join(join) => apply::join(tx.state, join, false, now),
+            Command::Rejoin(join) => apply::join(tx.state, join, true, now),
             Command::Confirm(holder) => apply::confirm(tx.state, holder, now),
             Command::Evict(name) => apply::evict(tx, name),
             Command::Rotate => tx.state.trust.rotate(),

@@ -265,6 +265,31 @@ fn snapshot() -> Vec<u8> {
     store.view().to_chunks().concat()
 }
 
+/// The commands and records that need format 3.
+fn third_format(line: &mut impl FnMut(&str, &[u8])) {
+    use tribune_state::source::{Command as Source, Replica};
+    use tribune_state::trust::{self, Holder, Join};
+    let follow = |prefix| Source::Follow(Replica { datacenter: "dc1".into(), prefix }, WallTime(9));
+    let holder = Holder { id: NodeId(Uuid(1)), name: "c1".into(), is_server: false, version: 1 };
+    let digest = Secret("s").digest();
+    let join = Join { holder, invitation: Some(digest), attempt: digest };
+    let entries: [(_, Entry); _] = [
+        ("rejoin", trust::Command::Rejoin(join.into()).into()),
+        ("forget sources", Source::Forget.into()),
+        ("follow source of tokens", follow(None).into()),
+        ("follow source of keys", follow(Some("a/".into())).into()),
+    ];
+    let mut store = Store::default();
+    for (name, entry) in entries {
+        assert_eq!(Format::of_entry(&entry.encode()), Some(Format::THIRD));
+        line(name, &entry.encode());
+        store.apply(store.index().next(), &entry);
+    }
+    assert_eq!(Store::restore(store.view().to_chunks()).unwrap(), store);
+    line("snapshot with sources", &store.view().to_chunks().concat());
+    line("backup without sources", &store.view().to_backup().to_chunks().concat());
+}
+
 /// The commands and records of the service mesh and of mass failures.
 fn mesh_and_mass_failures(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::mass_failure::{self, Settings};
@@ -519,6 +544,7 @@ fn formats_keep_their_bytes() {
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
     mesh_and_mass_failures(&mut line);
+    third_format(&mut line);
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);

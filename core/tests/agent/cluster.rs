@@ -503,19 +503,6 @@ fn a_request_for_the_raft_configuration_is_retried_at_the_next_leader() {
 }
 
 #[test]
-fn a_copy_of_a_server_is_rejected_while_the_original_is_alive() {
-    let mut world = World::of(3);
-    world.run(Duration::from_secs(4));
-    let (leader, follower) = (world.leader().unwrap(), world.follower());
-    let address = world.address(&follower);
-    world.start_copy(&follower);
-    world.run(Duration::from_secs(5));
-    assert_eq!(world.conflicts(&leader), 1);
-    let id = world.id(&follower);
-    assert_eq!(world.configuration(&leader).address(id), Some(address.as_str()));
-}
-
-#[test]
 fn a_server_that_returns_at_another_address_keeps_its_vote() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));

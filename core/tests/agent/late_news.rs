@@ -10,7 +10,7 @@ use tribune_raft::{Change, Entry, Message, Payload};
 use crate::world::{Sent, World, alive, kv_set, secs};
 
 /// Runs a test without TLS, and with TLS that proves roles. The servers have just started.
-fn in_both_modes(servers: u128, test: impl Fn(World)) {
+pub fn in_both_modes(servers: u128, test: impl Fn(World)) {
     let proving = TlsStatus { verify_server_hostname: true, ..TlsStatus::default() };
     for tls in [None, Some(proving)] {
         let mut world = World::with_bootstrap_expect(servers, 3);
@@ -21,7 +21,7 @@ fn in_both_modes(servers: u128, test: impl Fn(World)) {
 }
 
 /// The leader and the two other servers.
-fn roles(world: &World) -> [String; 3] {
+pub fn roles(world: &World) -> [String; 3] {
     let leader = world.leader().expect("a leader is elected");
     let mut names = world.names();
     names.sort_by_key(|it| *it != leader);

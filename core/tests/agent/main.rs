@@ -9,6 +9,7 @@ mod coordinates;
 mod events;
 mod failover;
 mod forgery;
+mod identity;
 mod late_news;
 mod lock;
 mod own_writes;

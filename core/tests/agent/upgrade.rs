@@ -81,7 +81,7 @@ fn a_command_of_an_unsupported_format_does_not_enter_the_log() {
         world.run(secs(1));
         let response = world.reply(write);
         assert!(response.body.starts_with(b"this request needs a later release"), "{response:?}");
-        assert_eq!(world.agent(&name).store().view().format(), Format::NEWEST);
+        assert_eq!(world.agent(&name).store().view().format(), Format::SECOND);
     }
 }
 

@@ -47,6 +47,7 @@ pub fn report(event: &Event) {
         Event::OutdatedServer { name, format } => {
             error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it, or raise its max_format");
         }
+        Event::Found(it) => warn!(target: TARGET, kind = it.kind, "{it}"),
         Event::Format(event) => report_format(*event),
         Event::Refused { name, other, reason } => {
             error!(target: TARGET, name, address = %other, "{reason}");
@@ -226,9 +227,8 @@ fn report_container(notice: &agent::container::Notice) {
     }
 }
 
-const SAME_SERVER: &str = "two servers have the same id or the same address. After a restart without the \
-    data directory this ends by itself. Otherwise stop one of them, and delete its file `node-id` if its \
-    data directory is a copy";
+const SAME_SERVER: &str =
+    "a server announces the address of another one, and is ignored: check its advertise_addr";
 
 const LOG_INCOMPLETE: &str = "the end of the log was torn by a crash, damaged or lost. The leader sends the \
     entries again. Until then, this server votes only for servers that must have them";
@@ -239,9 +239,8 @@ const MASS_FAILURE: &str = "mass failure: most instances of a service have faile
 const MASS_FAILURE_END: &str =
     "a mass failure has ended: only the checks decide which instances clients get";
 
-const OTHER_CLUSTER: &str = "a server of another cluster is in this gossip pool and is refused. To move it \
-    to this cluster, stop it and start it with an empty data directory. To keep the clusters apart, give \
-    them different names in `datacenter` or different keys in `encrypt`";
+const OTHER_CLUSTER: &str = "a server of another cluster is refused. Delete no data yet: `tribune operator diagnose` \
+    shows the ages of both clusters, and what to do";
 
 /// The maximum number of characters of a check's output in the log. The catalog has the whole output.
 const OUTPUT_MAX: usize = 200;

@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 use tribune_base::id_map::IdMap;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Group, Kinship, Peer, Reply, Role, RpcError};
 
 use super::alarm::Alarm;
 use super::codec;
@@ -51,6 +51,9 @@ pub(super) struct Conn<N> {
     round_trip: Duration,
     /// Whether this connection only waits for the responses to `pending`.
     is_retired: bool,
+    connected_at: Instant,
+    /// Whether the last handshake has kept a frame from the peer, which may have joined the cluster since.
+    doubts_handshake: bool,
     rng: Rng,
 }
 
@@ -91,6 +94,8 @@ impl<N: Net> Conn<N> {
             knows_peer: false,
             round_trip: Duration::ZERO,
             is_retired: false,
+            connected_at: Instant::now(),
+            doubts_handshake: false,
             rng,
         }
     }
@@ -106,7 +111,7 @@ impl<N: Net> Conn<N> {
             }
             match self.connect().await {
                 Ok(Session { stream, incoming, remote }) => {
-                    (failures, self.knows_peer) = (0, true);
+                    (failures, self.knows_peer, self.connected_at) = (0, true, Instant::now());
                     self.answers_probes.store(remote.preamble.answers_probes(), Ordering::Relaxed);
                     let (mut duplex, rpc) = (Duplex::new(stream, incoming), self.rpc.clone());
                     match self.carry(&mut duplex, &remote, rpc.outdated(&remote)).await {
@@ -250,10 +255,30 @@ impl<N: Net> Conn<N> {
         let found = timeout(resolve_max, self.net.resolve(&self.address)).await;
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for addr in found.map_err(timed_out)?? {
-            let start = Instant::now();
-            match timeout(connect_max, self.net.connect(addr)).await.map_err(timed_out).flatten() {
-                Ok((stream, _)) => {
-                    self.round_trip = start.elapsed().min(connect_max);
+            let attempt = |delay| {
+                let net = self.net.clone();
+                async move {
+                    if let Some(delay) = delay {
+                        sleep(delay).await;
+                    }
+                    let start = Instant::now();
+                    net.connect(addr).await.map(|it| (it.0, start.elapsed()))
+                }
+            };
+            // TCP repeats a lost request only after a second.
+            let [first, second, third] =
+                [None, Some(connect_max / 3), Some(connect_max * 2 / 3)].map(attempt);
+            let any = async {
+                tokio::select! {
+                    biased;
+                    result = first => result,
+                    Ok(opened) = second => Ok(opened),
+                    Ok(opened) = third => Ok(opened),
+                }
+            };
+            match timeout(connect_max, Box::pin(any)).await.map_err(timed_out).flatten() {
+                Ok((stream, round_trip)) => {
+                    self.round_trip = round_trip.min(connect_max);
                     return Ok(stream);
                 }
                 Err(error) => last = error,
@@ -286,13 +311,16 @@ impl<N: Net> Conn<N> {
             if self.is_retired && self.pending.is_empty() && duplex.outgoing.is_empty() {
                 return Ended::Idle;
             }
-            if self.fill(&mut duplex.outgoing, &remote.peer) {
+            if self.fill(&mut duplex.outgoing, remote) {
                 sent_at = Instant::now();
             } else if !self.pending.is_empty()
                 && sent_at + self.keepalive_max(may_probe) <= Instant::now()
             {
                 codec::encode(&Frame::Keepalive).put(&mut duplex.outgoing);
                 sent_at = Instant::now();
+            }
+            if std::mem::take(&mut self.doubts_handshake) {
+                return Ended::Outdated;
             }
             if !duplex.outgoing.is_empty() {
                 silent_since = silent_since.or_else(|| Some(Instant::now()));
@@ -394,13 +422,21 @@ impl<N: Net> Conn<N> {
     }
 
     /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.
-    fn fill(&mut self, outgoing: &mut BytesMut, peer: &Peer) -> bool {
+    fn fill(&mut self, outgoing: &mut BytesMut, remote: &Remote) -> bool {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
         let mut filled = false;
+        let (origins, theirs) = (self.rpc.0.own_preamble.origins.load(), &remote.preamble);
+        let kinship =
+            Kinship::of(&origins, &theirs.datacenter, &theirs.clusters).min(remote.kinship);
         self.take_queued();
         while outgoing.is_empty() || outgoing.len() < limits.write_len_max {
             let Some(mut queued) = self.waiting.pop() else { break };
-            if !self.may_receive(peer, &queued) {
+            let is_related = queued.kinship <= kinship;
+            self.doubts_handshake |= !is_related && self.connected_at + HANDSHAKE_PAUSE <= now;
+            if !is_related || !self.may_receive(&remote.peer, &queued) {
+                if let Kind::Request(id) = queued.kind {
+                    self.report(id, RpcError::Unsent);
+                }
                 continue;
             }
             match queued.kind {
@@ -418,14 +454,11 @@ impl<N: Net> Conn<N> {
         filled
     }
 
-    /// Whether the role of the peer permits a frame. If not, its call fails as unsent.
+    /// Whether the role of the peer permits a frame.
     fn may_receive(&self, peer: &Peer, queued: &Queued) -> bool {
         let Some(group) = queued.recipients.as_ref().filter(|it| !peer.is_in(it)) else {
             return true;
         };
-        if let Kind::Request(id) = queued.kind {
-            self.report(id, RpcError::Unsent);
-        }
         self.rpc.counts().misplaced.add(1);
         if self.rpc.0.log_throttle.is_due(&format!("role of {}", self.address)) {
             warn!(
@@ -462,7 +495,9 @@ impl<N: Net> Conn<N> {
     fn pause(&mut self, failures: u32, error: &HandshakeError) -> Duration {
         let Limits { backoff_min, backoff_max, .. } = self.rpc.0.limits;
         let base = match error {
-            HandshakeError::Io(_) => backoff_min.saturating_mul(1 << failures.min(16)),
+            // The attempt itself has been a pause.
+            HandshakeError::Io(it) if it.kind() == io::ErrorKind::TimedOut => backoff_min,
+            HandshakeError::Io(_) => backoff_min.saturating_mul(1 << failures.min(2)),
             HandshakeError::Magic
             | HandshakeError::Tls(_)
             | HandshakeError::NoCertificate
@@ -483,20 +518,7 @@ impl<N: Net> Conn<N> {
         if !self.rpc.0.log_throttle.is_due(peer) {
             return;
         }
-        match error {
-            HandshakeError::Refused(HandshakeRefusal::SameAgent) => {
-                info!(target: "rpc", peer, "the address belongs to this agent: {error}");
-            }
-            HandshakeError::Io(_)
-            | HandshakeError::Magic
-            | HandshakeError::Tls(_)
-            | HandshakeError::NoCertificate
-            | HandshakeError::Frame(_)
-            | HandshakeError::Malformed(_)
-            | HandshakeError::Refused(_) => {
-                warn!(target: "rpc", peer, "cannot connect to another agent: {error}");
-            }
-        }
+        warn!(target: "rpc", peer, "cannot connect to another agent: {error}");
     }
 }
 
@@ -506,6 +528,9 @@ fn timed_out(_: Elapsed) -> io::Error {
 
 /// How long a retired connection waits for responses. Only blocking queries take longer, and they are repeated.
 const RETIRED_MAX: Duration = Duration::from_secs(35);
+
+/// The shortest time between two handshakes with an agent that does not belong to this cluster.
+const HANDSHAKE_PAUSE: Duration = Duration::from_millis(250);
 
 /// How late an answer may be before the server is probed.
 const PROBE_DELAY: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
-use tribune_core::rpc::{Peer, Role};
+use tribune_core::rpc::{Kinship, Peer, Role};
 
 use super::preamble::{HandshakeError, HandshakeRefusal, LEN_MAX, MAGIC, Preamble};
 use super::{Limits, Rpc, frame};
@@ -42,6 +42,7 @@ pub(super) struct Session<S> {
 pub(super) struct Remote {
     pub(super) preamble: Preamble,
     pub(super) peer: Peer,
+    pub(super) kinship: Kinship,
     presented: Option<Presented>,
     /// The settings with which this agent has checked the peer.
     tls: Arc<AgentTls>,
@@ -169,7 +170,12 @@ impl Policy {
         theirs: Preamble,
         is_dialer: bool,
     ) -> Result<Session<S>, HandshakeError> {
-        ours.negotiate(&theirs)?;
+        // Both kinds of peers get a few calls, so that the agents can tell their operators about each other.
+        let kinship = match ours.negotiate(&theirs) {
+            Err(HandshakeRefusal::SameAgent) => Kinship::Twin,
+            Err(HandshakeRefusal::Cluster { .. }) => Kinship::Stranger,
+            result => result.map(|_| Kinship::Own)?,
+        };
         let presented = stream.presented()?;
         let claim = (theirs.server, &*theirs.datacenter);
         let peer = self.tls.peer(presented.as_ref(), claim, &ours.datacenter);
@@ -190,7 +196,8 @@ impl Policy {
         if presented.is_none() && !guard.accepts(&statement(&theirs, ours, !is_dialer), &proof) {
             return Err(HandshakeRefusal::GossipKey.into());
         }
-        let remote = Remote { preamble: theirs, peer, presented, tls: Arc::clone(&self.tls) };
+        let remote =
+            Remote { preamble: theirs, peer, kinship, presented, tls: Arc::clone(&self.tls) };
         Ok(Session { stream, incoming, remote })
     }
 

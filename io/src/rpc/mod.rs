@@ -207,6 +207,11 @@ impl Rpc {
         self.0.own_preamble.set_clusters(clusters);
     }
 
+    /// Sets the clusters that this agent expects. Servers of other ones get none of its requests.
+    pub(crate) fn set_origins(&self, origins: tribune_core::rpc::Origins) {
+        self.0.own_preamble.origins.store(Arc::new(origins));
+    }
+
     /// Returns the counters of dropped messages and refused connections.
     pub fn counts(&self) -> &Counts {
         &self.0.counts

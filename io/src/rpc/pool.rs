@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::error;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Reply, RpcError};
+use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Kinship, Reply, RpcError};
 use tribune_raft::ProbeResult;
 
 use super::codec;
@@ -53,6 +53,8 @@ pub(super) struct Queued {
     len: usize,
     pub(super) kind: Kind,
     pub(super) is_poll: bool,
+    /// How the recipient must be related to this agent at least.
+    pub(super) kinship: Kinship,
     /// The agents that may receive the frame. `None`: all.
     pub(super) recipients: Option<Group<String>>,
     bytes: Arc<AtomicUsize>,
@@ -177,6 +179,11 @@ impl Queued {
             len,
             kind,
             is_poll,
+            kinship: match frame {
+                Frame::Request { call, .. } => call.kinship(),
+                Frame::Message(_) => Kinship::Own,
+                Frame::Response { .. } | Frame::Cancel(_) | Frame::Keepalive => Kinship::Twin,
+            },
             recipients,
             bytes: Arc::clone(bytes),
         }

@@ -3,12 +3,14 @@
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
+use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 use minicbor::{Decode, Encode};
 use rustls::InvalidMessage;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::{ClusterId, ServerId};
+use tribune_core::rpc::Origins;
 
 use super::frame::{self, FrameError};
 use crate::tls::IdentityError;
@@ -49,11 +51,13 @@ pub struct Preamble {
 pub(super) struct OwnPreamble {
     preamble: Preamble,
     clusters: Mutex<Vec<ClusterId>>,
+    /// The clusters that this agent expects. They are not sent, because earlier releases would refuse all calls.
+    pub(super) origins: ArcSwap<Origins>,
 }
 
 impl OwnPreamble {
-    pub(super) const fn new(preamble: Preamble) -> Self {
-        Self { preamble, clusters: Mutex::new(Vec::new()) }
+    pub(super) fn new(preamble: Preamble) -> Self {
+        Self { preamble, clusters: Mutex::new(Vec::new()), origins: ArcSwap::default() }
     }
 
     pub(super) fn set_clusters(&self, clusters: &[ClusterId]) {
@@ -74,10 +78,7 @@ impl OwnPreamble {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum HandshakeRefusal {
     /// The peer is this agent itself, or an agent with a copy of its data directory.
-    #[error(
-        "the peer has the id of this agent. If it is another agent, its data directory is a copy of \
-         this one's: delete the copy, and let that agent join as a new one"
-    )]
+    #[error("the peer has the id of this agent")]
     SameAgent,
     /// The peer belongs to another datacenter, and the connection is not one between datacenters.
     #[error(
@@ -91,10 +92,7 @@ pub enum HandshakeRefusal {
         theirs: String,
     },
     /// The peer belongs to another cluster, whose log has a different history.
-    #[error(
-        "the peer belongs to cluster {theirs}, and this agent to cluster {ours}. To move the peer \
-         to this cluster, stop it, and start it again with an empty data directory"
-    )]
+    #[error("the peer belongs to cluster {theirs}, and this agent to cluster {ours}")]
     Cluster {
         /// The cluster of this agent.
         ours: ClusterId,

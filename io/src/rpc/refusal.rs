@@ -9,7 +9,7 @@ use tribune_core::PoolKind;
 use tribune_core::rpc::{Call, Frame};
 
 use super::Rpc;
-use super::preamble::{HandshakeError, HandshakeRefusal};
+use super::preamble::HandshakeError;
 
 /// The networks from which each pool accepts gossip. An empty list allows all.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -69,7 +69,6 @@ impl HandshakeError {
     /// Whether the configurations of two agents do not fit each other.
     pub(super) const fn is_mismatch(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Tls(_))
-            && !matches!(self, Self::Refused(HandshakeRefusal::SameAgent))
     }
 }
 

@@ -23,7 +23,7 @@ use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError, Payload};
 use super::handshake::{Accepted, Remote, Session};
 use super::outbox::Outbox;
-use super::preamble::{HandshakeError, HandshakeRefusal};
+use super::preamble::HandshakeError;
 use super::strangers::Strangers;
 use super::{Limits, Rpc};
 use crate::account::{Account, Share};
@@ -225,11 +225,7 @@ impl Server {
             | Ended::Stuck
             | Ended::Revoked
             | Ended::Io(_)
-            | Ended::Handshake(
-                HandshakeError::Io(_)
-                | HandshakeError::NoCertificate
-                | HandshakeError::Refused(HandshakeRefusal::SameAgent),
-            ) => {
+            | Ended::Handshake(HandshakeError::Io(_) | HandshakeError::NoCertificate) => {
                 debug!(target: "rpc", %ip, "connection ended: {ended}");
             }
             Ended::OverLimit | Ended::Slow => {

@@ -15,7 +15,6 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Peer, Role};
-use tribune_state::trust::GRACE;
 
 use super::certificate::Certificate;
 use super::trust::Trust;
@@ -73,7 +72,7 @@ impl AgentTls {
             _ => Some(trust.clone().client_config(material, PROTOCOL)?),
         };
         let mut lenient = trust.clone();
-        (lenient.grace, lenient.is_required) = (GRACE, false);
+        (lenient.ignores_dates, lenient.is_required) = (true, false);
         let calls = settings.server_config(material, Arc::new(trust.clone()), &[PROTOCOL])?;
         let enrollment =
             settings.server_config(material, Arc::new(lenient), &[enroll::PROTOCOL])?;

@@ -22,7 +22,7 @@ use super::certificate::Node;
 use super::trust::Trust;
 use super::{Material, Stream, agents, dial};
 use crate::frame;
-use crate::{entropy, net};
+use crate::{clock, entropy, net};
 
 /// A join token, written as `tj1.<authority>.<secret>`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -61,7 +61,8 @@ pub struct Request {
 pub struct Enrollment {
     /// The request.
     pub request: Request,
-    /// The node in the verified certificate of the agent, which may have expired recently.
+    /// The node in the verified certificate of the agent, which may have expired: recently, or at any time beside
+    /// a join token.
     pub certified: Option<Node>,
     /// The address of the agent.
     pub address: IpAddr,
@@ -152,10 +153,17 @@ pub(crate) async fn serve<S: net::Stream>(
     enrollments: Option<&Enrollments>,
     request_max: Duration,
 ) -> io::Result<()> {
-    let certified = stream.presented()?.and_then(|it| it.certificate.node);
-    let request = timeout(request_max, read(&mut stream, REQUEST_LEN_MAX)).await??;
+    let certificate = stream.presented()?.map(|it| it.certificate);
+    let request: Request = timeout(request_max, read(&mut stream, REQUEST_LEN_MAX)).await??;
+    let is_too_old = certificate
+        .as_ref()
+        .is_some_and(|it| !request.proof.counts_certificate(it.expires, clock::wall()));
+    let certified = certificate.and_then(|it| it.node);
     let (reply, result) = oneshot::channel();
     let answer = async {
+        if is_too_old {
+            return Some(Err(EnrollError::Unavailable(TOO_OLD.to_owned())));
+        }
         enrollments?.send((Enrollment { request, certified, address }, reply)).await.ok()?;
         result.await.ok()
     };
@@ -175,6 +183,8 @@ async fn read<T: for<'a> Decode<'a, ()>>(
 
 /// The name of the protocol inside TLS (RFC 7301).
 pub(super) const PROTOCOL: &[u8] = b"tribune/enroll";
+
+const TOO_OLD: &str = "the certificate of this agent expired too long ago to be renewed";
 
 const REQUEST_LEN_MAX: usize = 4 << 10;
 const GRANT_LEN_MAX: usize = 64 << 10;

@@ -248,8 +248,17 @@ fn the_planted_bug_that_resumes_sessions_of_agents_is_detected() {
 }
 
 async fn enroll(server: &Material, own: &Material, pinned: u8) -> Result<String, String> {
+    apply(server, own, pinned, Proof::JoinToken(draw_secret())).await
+}
+
+async fn apply(
+    server: &Material,
+    own: &Material,
+    pinned: u8,
+    proof: Proof,
+) -> Result<String, String> {
     let [addr, _] = listen(server, true, LONG).await;
-    let (proof, attempt) = (Proof::JoinToken(draw_secret()), draw_secret());
+    let attempt = draw_secret();
     let request =
         Request { node: node(1), proof, public_key: vec![], version: 0, attempt, names: vec![] };
     let granted = request.send(addr, (own, Some(authority(pinned).id)), "consul").await;
@@ -268,11 +277,14 @@ async fn a_join_token_is_sent_only_to_a_server_of_its_authority() {
 }
 
 #[tokio::test]
-async fn an_expired_certificate_can_be_renewed_for_30_days() {
+async fn an_expired_certificate_can_be_renewed_for_30_days_and_later_counts_only_with_a_join_token()
+{
     let expired =
         |days: u64| issued(1, &Subject { node: Some(node(1)), ..subject("client") }, 1 + days);
-    assert_eq!(enroll(&valid("server"), &expired(29), 1).await, Ok("c1".to_owned()));
-    assert!(enroll(&valid("server"), &expired(31), 1).await.is_err());
+    let renew = async |days| apply(&valid("server"), &expired(days), 1, Proof::Certificate).await;
+    assert_eq!(renew(29).await, Ok("c1".to_owned()));
+    assert!(renew(31).await.unwrap_err().contains("too long ago"));
+    assert_eq!(enroll(&valid("server"), &expired(400), 1).await, Ok("c1".to_owned()));
 }
 
 /// Servers of different releases must derive the same authority from one key.

@@ -12,7 +12,6 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tribune_base::secret::Digest;
-use tribune_base::time::Duration;
 use tribune_state::trust::KeyId;
 use webpki::{
     CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter,
@@ -35,9 +34,8 @@ pub(super) struct Trust {
     revoked: Arc<[CertRevocationList<'static>]>,
     /// The authority with this key is trusted too, if the other side presents its certificate.
     pub(super) pinned: Option<KeyId>,
-    /// How long after its expiry a certificate is still accepted. Unless this is zero, one that is not valid yet is
-    /// accepted too.
-    pub(super) grace: Duration,
+    /// Whether a certificate is accepted that has expired or is not valid yet. The caller then checks its dates.
+    pub(super) ignores_dates: bool,
     /// Whether the other side of an incoming connection needs a certificate.
     pub(super) is_required: bool,
 }
@@ -155,13 +153,11 @@ impl Trust {
             leaf.verify_for_usage(algorithms, &anchors, chain, at, purpose, revoked, None).map(drop)
         };
         match verify(now) {
-            Err(webpki::Error::CertExpired { not_after, .. })
-                if now.as_secs() < not_after.as_secs() + self.grace.as_secs() =>
-            {
+            Err(webpki::Error::CertExpired { not_after, .. }) if self.ignores_dates => {
                 verify(not_after)
             }
             // The clock of the authority was ahead, by any amount.
-            Err(webpki::Error::CertNotValidYet { not_before, .. }) if !self.grace.is_zero() => {
+            Err(webpki::Error::CertNotValidYet { not_before, .. }) if self.ignores_dates => {
                 verify(not_before)
             }
             verified => verified,

@@ -362,7 +362,10 @@ async fn serve(
     let (mut signals, mut edge) = started.inspect_err(|_| agent.stop())?;
     let pools = join::Pool::all(config);
     for pool in &pools {
-        pool.at_start(&agent).await.inspect_err(|_| agent.stop())?;
+        if let Err(failed) = pool.at_start(&agent).await {
+            agent.stop();
+            return stopped.await.ok().filter(|it| matches!(it, Stopped::Copy(_))).ok_or(failed);
+        }
     }
     let joining = join::all_joined(&pools, &agent);
     let mut reloader = Reloader::new(loader, config, agent.clone(), live, requests);
@@ -517,7 +520,7 @@ fn final_result(outcome: Result<Stopped, Failed>, panicked: bool) -> Result<(), 
     match outcome? {
         _ if panicked => Err(Failed::new("the agent stopped", "its thread panicked; see above")),
         Stopped::OnRequest => Ok(()),
-        stopped @ Stopped::Log(_) => Err(Failed(stopped.to_string())),
+        stopped @ (Stopped::Log(_) | Stopped::Copy(_)) => Err(Failed(stopped.to_string())),
     }
 }
 

@@ -11,6 +11,12 @@ fn prepare(name: &str, offset: &str, flags: &[&str]) -> Agent {
     let common =
         ["-bind=127.0.0.1", "-https-port=-1", "-hcl", "performance { raft_multiplier = 1 }"];
     let mut agent = Agent::prepare_as(name, &[&common, flags].concat());
+    fake_clock(&mut agent, offset);
+    agent
+}
+
+/// Sets the clock of an agent ahead by `offset` from its next start on.
+pub fn fake_clock(agent: &mut Agent, offset: &str) {
     let folders = fs::read_dir("/usr/lib").unwrap().map(|it| it.unwrap().path());
     let library = folders.map(|it| it.join("faketime/libfaketimeMT.so.1")).find(|it| it.exists());
     let start = [
@@ -23,8 +29,7 @@ fn prepare(name: &str, offset: &str, flags: &[&str]) -> Agent {
     agent.arguments.splice(..0, start);
     agent.binary = PathBuf::from("env");
     agent.limit_memory(512 << 20);
-    set_clock(&agent, offset);
-    agent
+    set_clock(agent, offset);
 }
 
 fn set_clock(agent: &Agent, offset: &str) {

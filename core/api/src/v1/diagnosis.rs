@@ -27,7 +27,7 @@ use crate::wire::http::Response;
 use crate::wire::json::{Json, object};
 
 pub use bridge::{BRIDGE_SESSION, COPY_MARK, SYNC_MARK};
-pub use cluster::{Contact, contacts, diagnose};
+pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 
@@ -175,7 +175,8 @@ impl Severity {
         }
     }
 
-    fn finding(self, kind: &str, subject: &str, problem: String, advice: &str) -> Finding {
+    /// A finding of this severity.
+    pub fn finding(self, kind: &str, subject: &str, problem: String, advice: &str) -> Finding {
         let (kind, subject, advice) = (kind.to_owned(), subject.to_owned(), advice.to_owned());
         // Names come from other agents, and must not control a terminal or forge lines of the log.
         let [problem, advice] = [problem, advice].map(|it| it.replace(char::is_control, " "));

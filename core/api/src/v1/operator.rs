@@ -41,6 +41,9 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         Ok(ask.other_datacenter("").unwrap_or(here))
     }),
     (Get, "/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
+    (Put, "/v1/operator/replication/resume", |ask| {
+        ask.commit(tribune_state::source::Command::Forget)
+    }),
     (Get, "/v1/operator/usage", usage::read),
     (Get, "/v1/operator/keyring", keyring::list),
     (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),

@@ -10,9 +10,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use tribune_base::id::Index;
 use tribune_base::json::base64_decode;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
+use tribune_state::Snapshot;
 
 use crate::v1::changes::LEN_MIN;
+use crate::wire::error::Error;
 use crate::wire::http::{Method, OwnedRequest, Response};
 use crate::wire::json::{Json, object};
 
@@ -82,6 +84,51 @@ pub struct PrefixStatus {
     /// The last error.
     pub last_error: String,
 }
+
+/// The cluster that answers for the source datacenter.
+///
+/// A request names the cluster that it expects. Another one answers with the status 409 and with its own name, so no
+/// rows of an unknown cluster arrive. Earlier releases ignore the parameter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct SourceCluster {
+    /// When it was founded.
+    pub founded: WallTime,
+    /// Whether it has restored a backup.
+    pub is_restored: bool,
+}
+
+impl SourceCluster {
+    /// The same request, only for the cluster that was founded then. `None`: the caller does not know it yet.
+    pub fn expect(request: &OwnedRequest, founded: Option<WallTime>) -> OwnedRequest {
+        request.for_next(&format!("{EXPECTED}{}", founded.unwrap_or_default().0))
+    }
+
+    /// The response of a server with this state, if the request with this query expects another cluster.
+    pub fn refusal(query: &str, state: &Snapshot) -> Option<Response> {
+        let expected = query.split('&').find_map(|it| it.strip_prefix(EXPECTED))?;
+        if expected.parse() == Ok(state.founded().unwrap_or_default().0) {
+            return None;
+        }
+        let text = |it: WallTime| format!("{} {}", it.0, state.restored_at() != Index(0));
+        Some(
+            state
+                .founded()
+                .map_or_else(|| Error::NoClusterLeader.into(), |it| Response::text(409, text(it))),
+        )
+    }
+
+    /// Parses such a response.
+    pub fn of_refusal(response: &Response) -> Option<Self> {
+        let body = (response.status == 409).then_some(&response.body)?;
+        let (founded, is_restored) = str::from_utf8(body).ok()?.trim().split_once(' ')?;
+        Some(Self {
+            founded: WallTime(founded.parse().ok()?),
+            is_restored: is_restored.parse().ok()?,
+        })
+    }
+}
+
+const EXPECTED: &str = "tribune-founded=";
 
 /// The request for all keys with `prefix`. It waits up to `wait` for an index greater than `index`;
 /// zero: it does not wait.

@@ -293,7 +293,7 @@ pub enum Error {
     NotExecuted,
 
     /// The disk of the log is full. Nothing changed. Free space in the server's data directory.
-    #[error("no space left for the log on this server; free space in its data_dir")]
+    #[error("no space left for the log on the leader; free space in its data_dir")]
     DiskFull,
 
     /// The write would make the state exceed its quota. Nothing changed.

@@ -37,12 +37,18 @@ impl LocalServices {
         now: Instant,
         files: Vec<(&str, Option<Bytes>)>,
     ) -> ChangeSeq {
+        self.save_files(now, files);
+        self.compare_with_server(now);
+        self.change
+    }
+
+    /// Writes or removes other files of the agent, together with its registrations.
+    pub fn save_files(&mut self, now: Instant, files: Vec<(&str, Option<Bytes>)>) {
         self.change = ChangeSeq(self.change.0 + 1);
         for (path, bytes) in files.into_iter().filter(|_| self.config.persist) {
             self.files.write(self.change, path.to_owned(), bytes);
         }
-        self.compare_with_server(now);
-        self.change
+        self.finish(now);
     }
 
     /// Uses a client's token for the rows of a service, or for the checks of the node, until the catalog has the

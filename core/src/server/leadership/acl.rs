@@ -8,14 +8,18 @@ use std::collections::VecDeque;
 
 use tribune_api::acl::internal::Changes;
 use tribune_api::acl::{AgentToken, Mode};
+use tribune_api::diagnosis::Finding;
 use tribune_api::http::Response;
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_state::acl::{Body, Command, Grants, Row, Settings, Token};
+use tribune_state::acl::{
+    ANONYMOUS, Body, Command, Grants, MANAGEMENT, READ_ONLY, Row, Settings, Token,
+};
 use tribune_state::{Entry, Snapshot};
 
 use super::LeaderContext;
+use super::source::Source;
 use crate::event::Event;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
@@ -33,6 +37,8 @@ pub(crate) struct AclDuties {
     request_at: Instant,
     /// When all rows were last requested.
     compared: Instant,
+    /// `None` until the first request.
+    source: Option<Source>,
 }
 
 impl AclDuties {
@@ -116,8 +122,9 @@ impl AclDuties {
             }
             let token = cx.acl().token(&[AgentToken::Replication]).map(|it| it.secret.clone());
             let wait = (cx.acl().token_ttl / 3).clamp(RETRY, WAIT_MAX);
-            let request =
-                Request::Http(Changes::request(&cx.config().name, token, self.after, wait));
+            let source = self.source.get_or_insert_with(|| Source::new(primary, None));
+            let request = Changes::request(&cx.config().name, token, self.after, wait);
+            let request = Request::Http(source.address(&request, leader.replica.view()));
             let (primary, origin) =
                 (primary.clone(), Origin::AclReplication(leader.consensus.raft().term()));
             let wait = if self.after == Index(0) { cx.config().hold_max } else { wait };
@@ -130,27 +137,53 @@ impl AclDuties {
     /// The primary datacenter has answered, or the response says why it has not.
     pub(crate) fn on_response(&mut self, leader: &mut LeaderContext<'_>, response: &Response) {
         let (now, state) = (leader.cx.now(), leader.replica.view());
-        if let (200, Some(meta), Ok(changes)) =
-            (response.status, response.meta, cbor::decode(&response.body))
+        let Some(source) = &mut self.source else { return };
+        if source.has_changed(response) {
+            (self.after, self.request_at) = (Index(0), now);
+            return self.advance(leader);
+        }
+        let result = match (response.status, response.meta, cbor::decode::<Changes>(&response.body))
         {
-            self.queue.extend(copy(changes, state).into_iter().map(Entry::from));
-            self.queue.push_back(Command::Copied(Ok(meta.index)).into());
-            (self.after, self.request_at) = (meta.index, now + PAUSE);
-        } else {
-            let (text, status) = (
-                String::from_utf8_lossy(&response.body).chars().take(500).collect(),
-                state.acl_status(),
-            );
-            if status.copy_error.0 != text || status.copy_error.1 < status.copied.1 {
-                leader.cx.event(Event::AclCopyFailed(String::clone(&text)));
-                self.queue.push_back(Command::Copied(Err(text)).into());
+            (200, Some(meta), Ok(changes)) => {
+                let own = state
+                    .all()
+                    .acl_rows()
+                    .filter(|it| it.is_global() && !BUILT_IN.contains(&it.id));
+                let is_kept = |row: &Row| {
+                    changes.remaining.as_ref().is_none_or(|it| it.binary_search(&row.key()).is_ok())
+                };
+                source.admit(state, own.map(is_kept)).map(|()| (meta.index, changes))
             }
-            // The primary may return as a new cluster, with other rows at the same indexes.
-            (self.after, self.request_at) = (Index(0), now + RETRY);
+            _ => Err(String::from_utf8_lossy(&response.body).chars().take(500).collect()),
+        };
+        match result {
+            Ok((index, changes)) => {
+                self.queue.extend(copy(changes, state).into_iter().map(Entry::from));
+                self.queue.push_back(Command::Copied(Ok(index)).into());
+                (self.after, self.request_at) = (index, now + PAUSE);
+                source.record(leader);
+            }
+            Err(text) => {
+                let status = state.acl_status();
+                if status.copy_error.0 != text || status.copy_error.1 < status.copied.1 {
+                    leader.cx.event(Event::AclCopyFailed(text.clone()));
+                    self.queue.push_back(Command::Copied(Err(text)).into());
+                }
+                // A primary of an earlier release may return as a new cluster, with other rows at the same indexes.
+                (self.after, self.request_at) = (Index(0), now + RETRY);
+            }
         }
         self.advance(leader);
     }
+
+    /// That the copy is paused.
+    pub(super) fn finding(&self) -> Option<Finding> {
+        self.source.as_ref()?.finding()
+    }
 }
+
+/// The ids of the rows that each cluster has.
+const BUILT_IN: [Uuid; 3] = [MANAGEMENT, READ_ONLY, ANONYMOUS];
 
 /// The commands that make the changes of the primary datacenter. Removals come first.
 fn copy(Changes { written, remaining }: Changes, state: &Snapshot) -> Vec<Command> {

@@ -64,7 +64,6 @@ pub(in crate::server) struct Autopilot {
     /// The end of the leader's log at the last check. Healthy servers may still miss later entries.
     expected: Option<Index>,
     next_check: Instant,
-    next_promotion: Instant,
 }
 
 impl Autopilot {
@@ -77,7 +76,6 @@ impl Autopilot {
             failure_tolerance: 0,
             expected: None,
             next_check: now,
-            next_promotion: now,
         }
     }
 
@@ -102,9 +100,8 @@ impl Autopilot {
         }
         self.expected = Some(leader.index);
         self.summarize(servers);
-        self.server_to_remove(now, settings, servers)
-            .map(Decision::Remove)
-            .or_else(|| self.server_to_promote(now, settings, servers).map(Decision::Promote))
+        let removal = self.server_to_remove(now, settings, servers).map(Decision::Remove);
+        removal.or_else(|| self.server_to_promote(now, settings, servers).map(Decision::Promote))
     }
 
     /// When the next check is due.
@@ -194,32 +191,25 @@ impl Autopilot {
     }
 
     /// Returns a server without a vote that was healthy for long enough.
-    fn server_to_promote(
-        &mut self,
+    pub(super) fn server_to_promote(
+        &self,
         now: Instant,
         settings: &Settings,
         servers: &[ServerObservation],
     ) -> Option<ServerId> {
-        if now < self.next_promotion || bug!(M17) {
+        if bug!(M17) {
             return None;
         }
         let is_stable = |it: &&ServerObservation| {
-            let health = self.servers[&it.id];
-            !it.voter && health.healthy && health.since + settings.server_stabilization_time <= now
+            let health = self.server(it.id).filter(|health| health.healthy && !it.voter);
+            health.is_some_and(|it| it.since + settings.server_stabilization_time <= now)
         };
-        let stable = servers.iter().find(is_stable).map(|it| it.id);
-        if stable.is_none() {
-            self.next_promotion = now + PROMOTION_INTERVAL;
-        }
-        stable
+        servers.iter().find(is_stable).map(|it| it.id)
     }
 }
 
 /// The time between two checks of the servers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The time between two searches for a server to promote, if the last one found none.
-const PROMOTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a server must be missing to count as dead. The leader only knows that a missing server is
 /// silent, and so is one that restarts.

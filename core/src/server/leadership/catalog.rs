@@ -11,6 +11,8 @@
 //! no blocking query. Nodes without `serfHealth` were registered by API clients, and the leader does not
 //! change them.
 //!
+//! A leader that is [cut off from gossip](crate::server::contact) concludes nothing from the silence of a node.
+//!
 //! Where TLS proves roles, gossip changes neither the address nor the id of a node. A server confirms them to the
 //! leader. A client agent writes them itself, and the leader then adds `serfHealth`.
 
@@ -140,9 +142,21 @@ impl CatalogSync {
             MemberStatus::Left => deregistration(leader, member),
             MemberStatus::None => None,
         };
-        if let Some(entry) = entry {
+        if let Some(entry) = entry
+            && (member.status != MemberStatus::Failed || self.believes_silence(leader))
+        {
             self.propose(leader, entry);
         }
+    }
+
+    /// Whether a node that the pool misses has failed. Otherwise the leader soon looks again.
+    fn believes_silence(&mut self, leader: &LeaderContext<'_>) -> bool {
+        let is_reliable =
+            leader.contact.is_reliable(leader.cx, leader.membership, leader.consensus);
+        if !is_reliable {
+            self.compare_soon(leader.cx.now());
+        }
+        is_reliable
     }
 
     /// What the unconfirmed claim that a member is alive may change.
@@ -198,6 +212,9 @@ impl CatalogSync {
         self.unknown.retain(|name, _| unknown.contains_key(name));
         for (name, status) in unknown {
             let since = *self.unknown.entry(name.clone()).or_insert(now);
+            if since + UNKNOWN_MAX.min(reconnect) <= now && !self.believes_silence(leader) {
+                continue;
+            }
             if since + reconnect <= now {
                 self.propose(leader, deregister(name));
             } else if since + UNKNOWN_MAX <= now && status == Status::Passing {

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use tribune_base::bug;
-use tribune_base::id::{Index, ServerId};
+use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Status;
 use tribune_raft::{Change, PeerStatus};
 
 use super::LeaderContext;
 use crate::message::ServerMessage;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, ServerIdentity};
+use crate::rpc::ServerIdentity;
+use crate::rpc::calls::Checkup;
 use crate::server::bootstrap::BootstrapMessage;
 
 /// What the leader remembers for its changes of the Raft configuration.
@@ -43,12 +43,12 @@ impl ServerChanges {
     pub(super) fn update(&self, leader: &mut LeaderContext<'_>) {
         let servers = leader.cx.directory.own_servers();
         for id in servers.map(|(id, _)| id).collect::<Vec<_>>() {
-            if self.may_have_lost_log(leader, id) {
-                let index = leader.consensus.raft().configuration_index();
-                let (origin, deadline) = (Origin::LostLog(index), leader.cx.now() + REPLY_MAX);
-                leader.cx.call(Call::Identify, Target::Server(id), origin, deadline);
+            let change = self.change_for(leader, id);
+            if self.may_have_lost_log(leader, id) || matches!(change, Some(Change::Remove(_))) {
+                leader.ask(id, Checkup::Replacement);
             }
-            match self.change_for(leader, id) {
+            match change {
+                Some(Change::Remove(_)) => {}
                 Some(change) => leader.change_configuration(change),
                 None if needs_admission(leader, id) => {
                     let clusters = leader.consensus.raft().configuration().clusters.clone();
@@ -80,15 +80,11 @@ impl ServerChanges {
         }
         let address = server.address().to_string();
         let configuration = consensus.raft().configuration();
-        // A new server replaces the one that was at its address, once that one has failed. A member only
+        // A new server replaces the one that was at its address, unless that one has moved. A member only
         // changes its address: the other one may return at any address, and the autopilot removes it otherwise.
         let at_address = |it: &ServerId| configuration.address(*it) == Some(address.as_str());
         let predecessor = configuration.members().find(|it| *it != id && at_address(it));
-        let is_gone = |it| {
-            it != consensus.raft().id()
-                && !cx.directory.is_alive(it)
-                && !has_moved(leader, it, server.name())
-        };
+        let is_gone = |it| it != consensus.raft().id() && !has_moved(leader, it, server.name());
         if let Some(predecessor) = predecessor
             && (!configuration.is_member(id) && is_gone(predecessor) || bug!(M11))
         {
@@ -112,29 +108,26 @@ impl ServerChanges {
         let raft = leader.consensus.raft();
         let is_silent = |it: &PeerStatus| {
             let contact = it.contact.unwrap_or_default().max(self.established_at);
-            contact + raft.config().election_timeout <= leader.cx.now()
+            contact + raft.config().election_timeout.min(SILENCE_MAX) <= leader.cx.now()
         };
         leader.cx.directory.get(id).is_some_and(|it| it.is_alive() && it.tags().fresh)
             && raft.peers().iter().any(|it| it.id == id && is_silent(it))
             && !has_promised_nothing(leader, id)
     }
 
-    /// A member has described itself, to a call under the configuration with the index `asked_at`.
+    /// A server has described itself. If it has answered at the address of a member, that one is no longer there.
     ///
     /// A voter without its log has forgotten its vote and the entries that it confirmed. It must not count for a
     /// majority, so it leaves, and joins again as a server that has promised nothing.
-    pub(super) fn on_identity(
-        &self,
-        leader: &mut LeaderContext<'_>,
-        asked_at: Index,
-        server: &ServerIdentity,
-    ) {
+    pub(super) fn on_identity(&self, leader: &mut LeaderContext<'_>, server: &ServerIdentity) {
         let id = ServerId::from(server.id);
-        if server.tags.contains_key("fresh")
-            && asked_at == leader.consensus.raft().configuration_index()
-            && self.may_have_lost_log(leader, id)
-        {
+        let known = leader.membership.lan().member(&server.name);
+        if server.tags.contains_key("fresh") && self.may_have_lost_log(leader, id) {
             leader.change_configuration(Change::Remove(id));
+        } else if let Some(Change::Remove(predecessor)) = self.change_for(leader, id)
+            && known.is_some_and(|it| it.addr == server.addr)
+        {
+            leader.remove_dead(predecessor);
         }
     }
 
@@ -153,9 +146,10 @@ impl ServerChanges {
 fn has_moved(leader: &LeaderContext<'_>, id: ServerId, successor: &str) -> bool {
     let pool = leader.membership.lan();
     let taken = pool.member(successor).map(|it| it.addr);
-    pool.members().any(|it| {
-        ServerId::from(it.id) == id && it.status == Status::Alive && Some(it.addr) != taken
-    })
+    pool.is_disputed(id.into())
+        || pool.members().any(|it| {
+            ServerId::from(it.id) == id && it.status == Status::Alive && Some(it.addr) != taken
+        })
 }
 
 /// Whether a member ignores this leader until it is admitted: it has no log, or only entries from before a
@@ -172,8 +166,8 @@ fn has_promised_nothing(leader: &LeaderContext<'_>, id: ServerId) -> bool {
     peer.is_some_and(|it| !it.voter && it.matched.0 == 0)
 }
 
-/// How long a member may take to say whether it has a log.
-const REPLY_MAX: Duration = Duration::from_secs(5);
+/// After this silence, the leader asks a member whether it has a log.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// How long a server that was removed is not added again, unless it leaves the pool and returns.
 const REMOVED_SERVER_HOLD: Duration = Duration::from_secs(60);

@@ -4,9 +4,9 @@
 //! differences to the keys here, some at a time. A change that a client makes here below the prefix is such a
 //! difference, and is undone.
 //!
-//! Changes do not show that the source is a new cluster, or that the token may read other keys now. Therefore the
+//! Changes do not show that the source was restored, or that the token may read other keys now. Therefore the
 //! leader lists the keys again after a failed request, after a wait that has ended early without a change, and from
-//! time to time.
+//! time to time. [`Source`] decides about a new cluster at the source.
 //!
 //! The next leader starts with nothing but the keys. It lists all of them again and writes only what differs,
 //! so it misses no change and writes none twice.
@@ -14,6 +14,7 @@
 mod mirror;
 
 use bytes::Bytes;
+use tribune_api::diagnosis::Finding;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::replication::{self, PrefixStatus, Status};
 use tribune_base::bug;
@@ -24,6 +25,7 @@ use tribune_state::{Command, Entry, Snapshot, kv};
 
 use self::mirror::Mirror;
 use super::LeaderContext;
+use super::source::Source;
 use crate::config;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
@@ -40,6 +42,7 @@ pub(super) struct KvReplication {
 #[derive(Debug)]
 struct Stream {
     prefix: Bytes,
+    source: Source,
     /// The keys at the source, by its last response.
     mirror: Option<Mirror>,
     /// From then on, the next request lists all keys. `None`: it does in any case.
@@ -87,7 +90,8 @@ enum Action {
 impl KvReplication {
     pub(super) fn new(config: Option<&config::KvReplication>, now: Instant) -> Self {
         let Some(config) = config else { return Self::default() };
-        let streams = config.prefixes.iter().map(|it| Stream::new(it, now)).collect();
+        let streams =
+            config.prefixes.iter().map(|it| Stream::new(&config.source, it, now)).collect();
         Self { source: config.source.clone(), streams }
     }
 
@@ -98,11 +102,14 @@ impl KvReplication {
     /// Takes the next steps for all prefixes.
     pub(super) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
+        self.streams.iter_mut().for_each(|it| it.source.record(leader));
         while let Some((stream, action)) =
             self.poll(now, leader.replica.applied(), leader.replica.view())
         {
             match action {
-                Action::Request(mut request) => {
+                Action::Request(request) => {
+                    let mut request =
+                        self.streams[stream].source.address(&request, leader.replica.view());
                     request.token =
                         leader.cx.config().kv_replication.as_ref().and_then(|it| it.token.clone());
                     let term = leader.consensus.raft().term();
@@ -145,9 +152,19 @@ impl KvReplication {
         response: Result<&Response, String>,
     ) {
         if let Some(stream) = self.streams.get_mut(stream) {
-            stream.on_response(leader.cx.now(), response, &mut leader.cx.rng);
+            stream.on_response(
+                leader.cx.now(),
+                response,
+                leader.replica.view(),
+                &mut leader.cx.rng,
+            );
         }
         self.advance(leader);
+    }
+
+    /// The prefixes that are paused.
+    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
+        self.streams.iter().filter_map(|it| it.source.finding())
     }
 
     /// The progress, for operators.
@@ -158,9 +175,10 @@ impl KvReplication {
 }
 
 impl Stream {
-    fn new(prefix: &str, now: Instant) -> Self {
+    fn new(datacenter: &str, prefix: &str, now: Instant) -> Self {
         Self {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
+            source: Source::new(datacenter, Some(prefix)),
             mirror: None,
             list_due: None,
             replicated: Index(0),
@@ -224,9 +242,18 @@ impl Stream {
         Some(commands.into_iter().map(Command::Kv).collect::<Vec<_>>().into())
     }
 
-    fn on_response(&mut self, now: Instant, response: Result<&Response, String>, rng: &mut Rng) {
+    fn on_response(
+        &mut self,
+        now: Instant,
+        response: Result<&Response, String>,
+        local: &Snapshot,
+        rng: &mut Rng,
+    ) {
         let pause = match self.pending.take() {
-            Some(Pending::List) => response.and_then(|it| self.on_listing(now, it)),
+            Some(_) if response.as_ref().is_ok_and(|it| self.source.has_changed(it)) => {
+                return self.list_due = None;
+            }
+            Some(Pending::List) => response.and_then(|it| self.on_listing(now, it, local)),
             Some(Pending::Changes(until)) => {
                 response.and_then(|it| self.on_changes(now < until, it))
             }
@@ -251,8 +278,15 @@ impl Stream {
     }
 
     /// Returns the pause before the next request.
-    fn on_listing(&mut self, now: Instant, response: &Response) -> Result<Duration, String> {
+    fn on_listing(
+        &mut self,
+        now: Instant,
+        response: &Response,
+        local: &Snapshot,
+    ) -> Result<Duration, String> {
         let listing = replication::listing(response)?;
+        let keys = local.all().kv_from(&self.prefix, &self.prefix);
+        self.source.admit(local, keys.map(|it| listing.entries.contains_key(it.0)))?;
         // The source was restored from a backup, or has a new cluster. The list is complete in any case.
         self.resyncs += u64::from(listing.index < self.known());
         let count = u32::try_from(listing.entries.len()).unwrap_or(u32::MAX);

@@ -14,7 +14,13 @@ use crate::format::Format;
 use crate::outcome::{Reason, Refusal};
 use crate::table::{Snapshot, Table as _, Tx};
 
-pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(), Refusal> {
+/// `is_proven`: the applicant has had a certificate for this name and id.
+pub(super) fn join(
+    state: &mut Snapshot,
+    join: &Join,
+    is_proven: bool,
+    now: WallTime,
+) -> Result<(), Refusal> {
     let Join { holder, invitation, attempt } = join;
     let own = state.trust.holders.get(&holder.id);
     let is_repeated = own.is_some_and(|it| it.attempt == Some(*attempt));
@@ -31,7 +37,11 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
     // Gossip can be forged, so a failure does not make a name free for each holder of a join token.
     let token = invitation.and_then(|it| state.trust.invitations.get(&it));
     let is_general = token.is_some_and(|(it, _)| !it.is_server && it.node.ends_with('*'));
-    if is_general && !is_repeated && is_in_use(state, &holder.name, now) {
+    let is_running = state.all().node(&holder.name).1.is_some_and(|it| it.id == Some(holder.id));
+    let is_owner = is_proven
+        && is_running
+        && state.trust.named(&holder.name).all(|it| it.holder.id == holder.id);
+    if is_general && !is_repeated && !is_owner && is_in_use(state, &holder.name, now) {
         return refuse(format!(
             "The name {:?} is in use. Evict or deregister that node, or use a join token for exactly this name",
             holder.name
@@ -39,8 +49,7 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
     }
     // A token that may write the node also admits the running agent of that node. This refusal is the last one,
     // because the agent waits for it to end.
-    let is_running = state.all().node(&holder.name).1.is_some_and(|it| it.id == Some(holder.id));
-    if is_alive(state, &holder.name) && !(is_running && invitation.is_none()) {
+    if is_alive(state, &holder.name) && !is_owner && !(is_running && invitation.is_none()) {
         return refuse(format!("Node {:?} {NAME_TAKEN}", holder.name));
     }
     let table = &mut state.trust;

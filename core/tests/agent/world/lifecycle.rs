@@ -102,6 +102,11 @@ impl World {
         }
     }
 
+    /// Makes a running server doubt the end of its log, as a late heartbeat for its predecessor does.
+    pub fn repair_log(&mut self, name: &str) {
+        self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap().repair_log();
+    }
+
     /// Erases an agent's disk.
     pub fn wipe(&mut self, name: &str) {
         self.hosts.get_mut(name).unwrap().disk = Disk::default();

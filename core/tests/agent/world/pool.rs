@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use tribune_api::agent::AgentCall;
 use tribune_base::cbor;
 use tribune_base::id::NodeId;
-use tribune_core::{Call, Input, PoolKind};
+use tribune_core::{Agent, Call, Input, PoolKind};
 use tribune_gossip::Tags;
 use tribune_gossip::codec::VERSION;
 use tribune_gossip::message::{Alive, Message};
@@ -89,7 +89,9 @@ impl World {
         }
         for name in self.names() {
             let host = &self.hosts[&name];
-            let is_up = host.agent.is_some() && host.backlog.is_none() && !host.stopped;
+            let is_up = host.agent.as_ref().is_some_and(Agent::is_acting)
+                && host.backlog.is_none()
+                && !host.stopped;
             if is_up && !host.is_client && self.needs_rejoin(&name) {
                 let addrs = self.seeds(&name);
                 self.call(&name, Call::Join { pool: PoolKind::Lan, addrs });

@@ -47,14 +47,15 @@ impl Restored {
     }
 }
 
-/// Opens the data directory of a client agent, which contains only its registrations.
+/// Opens the data directory of a client agent, which contains its registrations and its cluster.
 pub(super) fn open_client(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let lock = Lock::acquire(dir).map_err(|it| in_dir(&it))?;
     let node_id = identity::node_id(Some(dir), config)?;
     let storage = FileStorage::new(dir);
     storage.prepare().map_err(|it| in_dir(&it))?;
-    let files = storage.load(&["services", "checks", "checks/state"]);
+    let files =
+        storage.load(&["services", "checks", "checks/state", tribune_core::identity::DIRECTORY]);
     let files = files.map_err(|it| in_dir(&it))?;
     let (services, checks) = definitions(config)?;
     let core = tribune_core::Restored { files, services, checks, ..Default::default() };

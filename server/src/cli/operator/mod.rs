@@ -3,6 +3,7 @@
 mod autopilot;
 mod diagnose;
 mod raft;
+mod replication;
 mod settings;
 mod tls;
 mod usage;
@@ -23,6 +24,7 @@ pub(crate) enum Operator {
     /// Show and change the servers of the Raft configuration
     #[command(subcommand)]
     Raft(raft::Raft),
+    ResumeReplication(replication::ResumeReplication),
     Tls(tls::Tls),
     /// Show how much of the cluster is in use
     #[command(subcommand)]
@@ -35,6 +37,7 @@ impl Operator {
             Self::Autopilot(command) => command.run(terminal),
             Self::Tls(command) => command.run(terminal),
             Self::Diagnose(command) => command.run(terminal),
+            Self::ResumeReplication(command) => command.run(terminal),
             Self::Raft(command) => command.run(terminal),
             Self::Usage(usage::Usage::Instances(command)) => command.run(terminal),
         }

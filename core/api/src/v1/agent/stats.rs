@@ -50,6 +50,8 @@ pub struct Stats {
     pub lan_members: MemberSummary,
     /// The other datacenters whose servers have all failed.
     pub failed_datacenters: Vec<String>,
+    /// The problems that the components of the agent report themselves.
+    pub findings: Vec<crate::diagnosis::Finding>,
 }
 
 /// The local views of a client agent.

@@ -239,7 +239,7 @@ impl Servers<'_> {
             0 => {
                 "Name a server of the cluster with retry_join. To begin a new cluster, set bootstrap_expect."
             }
-            _ if expect <= equal.len() => "Wait a few seconds.",
+            _ if expect <= equal.len() => "Wait a few seconds, and check the other findings.",
             _ if !others.is_empty() => &different,
             _ => {
                 "Start the others with the same bootstrap_expect, and name one of their addresses with retry_join."
@@ -260,9 +260,7 @@ impl Servers<'_> {
             "The servers form separate clusters with different data: {}. Client agents use any of them.",
             list(&groups)
         );
-        let advice = "Choose the cluster to keep. Stop the other servers, and start them with an empty data \
-                      directory and without `bootstrap` or a bootstrap_expect of 1.";
-        (1 < groups.len()).then(|| Critical.finding("split_cluster", "", problem, advice))
+        (1 < groups.len()).then(|| Critical.finding("split_cluster", "", problem, SPLIT_ADVICE))
     }
 }
 
@@ -322,5 +320,10 @@ fn members(stats: &Stats) -> Vec<Finding> {
     }
     findings
 }
+
+/// What to do about two clusters in one datacenter. Either may have the last copy of the data.
+pub const SPLIT_ADVICE: &str = "Delete nothing yet: the older cluster may have the last copy of your data. Back up \
+    both first, with `tribune snapshot save -stale` and a copy of each data directory. Then choose the one to keep, as \
+    \"Two clusters\" in the manual describes.";
 
 const SKEW_MAX_MS: u64 = 2_000;

@@ -19,6 +19,7 @@ impl Journal {
         let flushes = recent.times(Timer::RaftPersist);
         let mut findings = self.closed_ports.clone();
         findings.extend(self.exclusion.map(|it| exclusion(node, it)));
+        findings.extend_from_slice(&stats.findings);
         findings.extend(disk_space(stats, process));
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));

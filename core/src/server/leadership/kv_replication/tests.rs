@@ -90,7 +90,12 @@ impl Setup {
             let response =
                 response.as_ref().filter(|_| reachable).ok_or_else(|| "unreachable".to_owned());
             self.lists += usize::from(response.is_ok() && request.query == "recurse");
-            self.replication.streams[0].on_response(self.now, response, &mut self.rng);
+            self.replication.streams[0].on_response(
+                self.now,
+                response,
+                self.here.view(),
+                &mut self.rng,
+            );
             self.request = None;
         }
     }

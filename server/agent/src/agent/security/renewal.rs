@@ -73,7 +73,7 @@ impl<'a> Courier<'a> {
         let (standing, grant) = loop {
             step = match step {
                 ApplicationStep::Ask(server, request) => {
-                    let is_renewal = request.proof == Proof::Certificate;
+                    let is_renewal = application.presents_certificate();
                     let trust = if is_renewal { (&certified, None) } else { (&self.files, pinned) };
                     let answer =
                         Request::from(request).send(server, trust, &self.config.dns.domain).await;
@@ -155,7 +155,7 @@ impl Credentials {
                 .map_err(|it| Failed::new("encrypt", it))?;
             // If this fails, the agent is still alone and tries again.
             _ = agent
-                .submit(Call::Join { pool: PoolKind::Lan, addrs: identity.servers.clone() })
+                .submit(Call::Rejoin { pool: PoolKind::Lan, addrs: identity.servers.clone() })
                 .await;
         }
         Ok(identity)

@@ -1,0 +1,97 @@
+//! The agent while it asks whether it is a copy, and its part in [`identity`](crate::identity).
+
+use tribune_api::diagnosis::Finding;
+use tribune_base::id::ClusterId;
+use tribune_gossip::Sighting;
+
+use super::Agent;
+use crate::input::Input;
+use crate::rpc::calls::{CallResult, Origin};
+use crate::rpc::{Call, Origins};
+
+/// What has arrived while the agent may not act. For its components, that time is like a pause of the process.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    inputs: Vec<Input>,
+    results: Vec<CallResult>,
+}
+
+impl Agent {
+    /// The first id of this agent's cluster. A recovery does not change it.
+    pub const fn origin(&self) -> Option<ClusterId> {
+        self.cx.origin
+    }
+
+    /// The clusters that this agent expects. The shell sends each call only to a peer of its
+    /// [kinship](Call::kinship), because an address may have a new owner.
+    pub const fn origins(&self) -> &Origins {
+        self.cx.directory.origins()
+    }
+
+    /// Whether the agent handles its inputs. At a new address, it first asks whether it still runs at the former one.
+    pub const fn is_acting(&self) -> bool {
+        self.copies.may_act()
+    }
+
+    /// Why the agent has [stopped](crate::Output::Stop), if it is a copy of another one. The text has the remedy.
+    pub fn refusal(&self) -> Option<&str> {
+        self.copies.refusal()
+    }
+
+    /// Whether an input has to wait.
+    pub(super) const fn postpones(&self, input: &Input) -> bool {
+        !self.is_acting()
+            && !matches!(
+                input,
+                Input::Response { .. }
+                    | Input::Security(_)
+                    | Input::Call { call: Call::Meet(_), .. }
+            )
+    }
+
+    pub(super) fn postpone(&mut self, input: Input) {
+        let may_be_lost = matches!(input, Input::Packet { .. } | Input::Message { .. });
+        if !may_be_lost || self.backlog.inputs.len() < BACKLOG_MAX {
+            self.backlog.inputs.push(input);
+        }
+    }
+
+    /// Passes on the events that concern identity. Returns whether the other components may go on.
+    pub(super) fn settle_identity(&mut self) -> bool {
+        if !self.is_acting() {
+            while let Some(result) = self.cx.poll_call_result() {
+                if matches!(result.origin, Origin::Meeting(_)) {
+                    self.on_call_result(result);
+                } else {
+                    self.backlog.results.push(result);
+                }
+            }
+            if self.is_acting() {
+                let Backlog { inputs, results } = std::mem::take(&mut self.backlog);
+                results.into_iter().for_each(|it| self.on_call_result(it));
+                inputs.into_iter().for_each(|it| self.handle(self.cx.now(), it));
+            }
+        }
+        let Self { cx, membership, copies, home, .. } = self;
+        while copies.may_act()
+            && let Some(sighting) = membership.poll_sighting()
+        {
+            match sighting {
+                Sighting::Copy(holder, other) => copies.on_sighting(cx, &holder, other),
+                Sighting::Foreign(address, it) => home.on_stranger(cx, membership, address, it),
+            }
+        }
+        copies.may_act()
+    }
+
+    /// The problems that only the components of this agent know.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut findings = self.home.findings(&self.cx, &self.membership);
+        findings.extend(self.copies.finding(self.cx.now()));
+        findings.extend(self.server.iter().flat_map(|it| it.findings(&self.cx)));
+        findings
+    }
+}
+
+/// Beyond so many waiting inputs, packets and messages are dropped.
+const BACKLOG_MAX: usize = 1_024;

@@ -1,0 +1,318 @@
+//! The cluster of an agent, and the other clusters that it meets.
+//!
+//! A client agent takes the cluster of the first servers that it uses, and stores its id. It changes to another one
+//! only if all of this holds:
+//!
+//! 1. Most servers of that cluster answer at the addresses that the agent is told to join, or most of these addresses
+//!    lead to them. An address that the agent only remembers may belong to any machine by now.
+//! 2. No server of its own cluster answers.
+//! 3. None of its own servers is merely down at such an address, or the other cluster was restored from a backup. That
+//!    server may have the last copy of the data.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
+use tribune_api::error::Error;
+use tribune_base::id::ClusterId;
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_gossip::{Identity, Member, Status, Tags};
+use tribune_local::PersistedFile;
+
+use super::DIRECTORY;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::local::LocalSync;
+use crate::membership::{JoinOutcome, Membership, ServerTags};
+use crate::news::{FOUNDED_TAG, RESTORE_TAG};
+use crate::pending::RequestId;
+use crate::pool_kind::PoolKind;
+
+/// What an agent knows about clusters. Its own one is [`Cx::origin`].
+#[derive(Debug, Default)]
+pub(crate) struct Home {
+    /// The content of a client agent's files.
+    stored: (Option<ClusterId>, Option<SocketAddr>),
+    /// The members of other clusters by their addresses, and when each has last spoken.
+    strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
+    /// The joins of a client agent that may change its cluster.
+    joins: BTreeMap<RequestId, Join>,
+    /// When the last of them has begun.
+    joined_at: Instant,
+    /// The last change of the cluster, and its time.
+    change: Option<(Finding, Instant)>,
+}
+
+#[derive(Debug)]
+struct Join {
+    told: Vec<SocketAddr>,
+    began: Instant,
+    /// While the agent asks its own servers: the tags of a server of the other cluster, and the result so far.
+    offer: Option<(Tags, Result<(), Error>)>,
+}
+
+impl Home {
+    /// Takes its files from those of the data directory.
+    pub(crate) fn new(cx: &mut Cx, files: &mut Vec<PersistedFile>) -> Self {
+        let own: Vec<_> = files.extract_if(.., |it| it.name.starts_with(DIRECTORY)).collect();
+        let stored = (read(cx, &own, CLUSTER_FILE), read(cx, &own, ADDRESS_FILE));
+        cx.origin = stored.0.filter(|_| !cx.config().server);
+        cx.directory.set_origin(cx.origin);
+        Self { stored, ..Self::default() }
+    }
+
+    /// Where this client agent has listened before.
+    pub(crate) const fn stored_address(&self) -> Option<SocketAddr> {
+        self.stored.1
+    }
+
+    /// The servers of a client agent have changed. It has no cluster while all of them are of an earlier release.
+    pub(crate) fn on_servers_changed(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+    ) {
+        let with_log = cx.directory.own_servers().map(|it| it.1.tags()).filter(|it| !it.fresh);
+        if let Some(origin) = with_log.map(|it| it.origin).max() {
+            self.settle(cx, membership, local, origin.map(|it| cx.origin.unwrap_or(it)));
+        }
+    }
+
+    fn settle(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        origin: Option<ClusterId>,
+    ) {
+        if std::mem::replace(&mut cx.origin, origin) != origin {
+            cx.directory.set_origin(origin);
+            membership.set_tags(cx.now(), &cx.tags());
+        }
+        let address = cx.config().lan_address();
+        if std::mem::replace(&mut self.stored, (origin, Some(address))) != self.stored {
+            let files = [
+                (CLUSTER_FILE, origin.map(|it| it.to_string())),
+                (ADDRESS_FILE, Some(address.to_string())),
+            ];
+            local.save(
+                cx.now(),
+                files.map(|(path, text)| (path, text.map(|it| (it + "\n").into()))).into(),
+            );
+        }
+    }
+
+    /// Joins addresses that the configuration or an operator names.
+    pub(crate) fn join(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        told: Vec<SocketAddr>,
+    ) {
+        if !cx.config().server {
+            self.joined_at = cx.now();
+            self.joins.insert(id, Join { told: told.clone(), began: cx.now(), offer: None });
+        }
+        membership.set_told(&told);
+        membership.join(cx, PoolKind::Lan, id, told);
+    }
+
+    /// A join has ended. Replies to its client, unless another step follows.
+    pub(crate) fn on_joined(
+        &mut self,
+        cx: &mut Cx,
+        (membership, local): (&mut Membership, &mut LocalSync),
+        id: RequestId,
+        outcome: JoinOutcome,
+    ) {
+        let result = match self.joins.remove(&id) {
+            Some(Join { told, offer: Some((tags, result)), .. }) => {
+                if tags.origin() == cx.origin || is_lost(cx, membership, (&told, &tags), &outcome) {
+                    self.change_to(cx, membership, local, &tags);
+                    return membership.join(cx, PoolKind::Lan, id, told);
+                }
+                result
+            }
+            Some(join) if let Some(tags) = self.offer(&join) => {
+                self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
+                let own = own_servers(cx, membership).map(|it| it.addr).collect();
+                return membership.join(cx, PoolKind::Lan, id, own);
+            }
+            Some(_) | None => outcome.result,
+        };
+        if id != OWN_JOIN {
+            cx.finish(id, result);
+        }
+    }
+
+    /// The tags of a server of another cluster that meets the first condition.
+    fn offer(&self, join: &Join) -> Option<Tags> {
+        let met = join.told.iter().filter_map(|it| self.strangers.get(it));
+        let servers =
+            met.filter(|it| join.began <= it.1 && is_server(&it.0.tags)).map(|it| &it.0.tags);
+        let is_most = |tags: &&Tags| {
+            let size =
+                tags.get("expect").or_else(|| tags.get("bootstrap")).and_then(|it| it.parse().ok());
+            let count = servers.clone().filter(|it| it.origin() == tags.origin()).count();
+            join.told.len().min(size.unwrap_or(usize::MAX)) < 2 * count
+        };
+        servers.clone().find(is_most).cloned()
+    }
+
+    fn change_to(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        tags: &Tags,
+    ) {
+        let Some(old) = cx.origin.filter(|it| Some(*it) != tags.origin()) else { return };
+        let node = &cx.config().name;
+        let problem = format!(
+            "{node} has changed from cluster {old}, whose servers no longer answer, to {}. That one answers at the \
+             addresses that {node} is told to join.",
+            describe(tags)
+        );
+        let advice =
+            "If you have rebuilt the servers, restore their data. Otherwise correct retry_join.";
+        let finding = Severity::Notice.finding("cluster_changed", node, problem, advice);
+        cx.event(Event::Found(Box::new(finding.clone())));
+        self.change = Some((finding, cx.now()));
+        self.settle(cx, membership, local, tags.origin());
+        local.compare_with_server(cx.now());
+    }
+
+    /// A member of another cluster has spoken.
+    pub(crate) fn on_stranger(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        address: SocketAddr,
+        it: Identity,
+    ) {
+        let (now, is_server) = (cx.now(), is_server(&it.tags));
+        self.strangers.retain(|_, it| now < it.1 + MEMORY);
+        if is_server && self.strangers.values().all(|known| known.0.id != it.id) {
+            cx.event(Event::ForeignServer { id: it.id.into(), address: it.addr.to_string() });
+        }
+        if self.strangers.len() < STRANGERS_MAX * (1 + usize::from(is_server))
+            || self.strangers.contains_key(&address)
+        {
+            self.strangers.insert(address, (it, now));
+        }
+        // Without `retry_join`, nothing else repeats a join.
+        if is_server
+            && !cx.config().server
+            && self.joins.is_empty()
+            && self.joined_at + JOIN_PAUSE <= now
+        {
+            self.join(cx, membership, OWN_JOIN, membership.told().collect());
+        }
+    }
+
+    /// The change of this agent's cluster, and the members of other ones that have spoken recently.
+    pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
+        let (now, node) = (cx.now(), &cx.config().name);
+        let has_joined = |it: &Identity| {
+            membership.lan().member(&it.name).is_some_and(|own| {
+                own.addr == it.addr && own.tags.origin() == cx.origin && own.status == Status::Alive
+            })
+        };
+        let recent = self.strangers.values().filter(|it| now < it.1 + MEMORY).map(|it| &it.0);
+        let strangers = recent.filter(|it| it.tags.origin() != cx.origin && !has_joined(it));
+        let own = own_servers(cx, membership).max_by_key(|it| it.tags.contains_key(FOUNDED_TAG));
+        let own = describe(&own.unwrap_or_else(|| membership.lan().local()).tags);
+        let finding = |it: &Identity| {
+            let (name, address, other) = (&it.name, it.addr.to_string(), describe(&it.tags));
+            let problem =
+                format!("{node} belongs to {own}, but {name} at {address} belongs to {other}.");
+            if is_server(&it.tags) {
+                let problem = format!("There are two clusters with different data. {problem}");
+                return Severity::Critical.finding("split_cluster", "", problem, SPLIT_ADVICE);
+            }
+            Severity::Warning.finding("member_refused", &address, problem, STRANGER_ADVICE)
+        };
+        let (servers, clients): (Vec<_>, Vec<_>) = strangers.partition(|it| is_server(&it.tags));
+        let shown = servers.into_iter().take(1).chain(clients.into_iter().take(SHOWN_MAX));
+        let change =
+            self.change.iter().filter(|it| now < it.1 + CHANGE_MEMORY).map(|it| it.0.clone());
+        change.chain(shown.map(finding)).collect()
+    }
+}
+
+/// Whether the second and the third condition hold, after a join of the agent's own servers.
+fn is_lost(
+    cx: &Cx,
+    membership: &Membership,
+    (told, offer): (&[SocketAddr], &Tags),
+    asked: &JoinOutcome,
+) -> bool {
+    own_servers(cx, membership).all(|server| {
+        let is_successor = |it: &Member| {
+            it.addr == server.addr && it.id != server.id && it.status == Status::Alive
+        };
+        let answers =
+            asked.joined.contains(&server.addr) && !membership.lan().members().any(is_successor);
+        let is_awaited = asked.silent.contains(&server.addr)
+            && told.iter().any(|it| Membership::listens_at(server, *it));
+        !answers && (!is_awaited || offer.contains_key(RESTORE_TAG))
+    })
+}
+
+fn own_servers<'a>(cx: &'a Cx, membership: &'a Membership) -> impl Iterator<Item = &'a Member> {
+    let is_own = |it: &&Member| ServerTags::of(it).is_some_and(|it| it.origin == cx.origin);
+    membership.lan().members().filter(|it| it.status != Status::Left).filter(is_own)
+}
+
+fn is_server(tags: &Tags) -> bool {
+    tags.get("role").is_some_and(|it| &**it == "consul")
+}
+
+/// The cluster of a member, with its age if the member is a server.
+fn describe(tags: &Tags) -> String {
+    let founded = tags.get(FOUNDED_TAG).and_then(|it| it.parse().ok()).map(WallTime);
+    let age = founded.map(|it| format!(" (founded {it})")).unwrap_or_default();
+    format!("cluster {}{age}", tags.origin().unwrap_or_default())
+}
+
+/// The value in a file. A damaged one is reported, and written again after the next join.
+fn read<T: FromStr>(cx: &mut Cx, files: &[PersistedFile], path: &str) -> Option<T> {
+    let text = String::from_utf8_lossy(&files.iter().find(|it| it.name == path)?.bytes);
+    let value = text.trim_start_matches('\u{feff}').trim().parse().ok();
+    if value.is_none() {
+        let problem = format!("The file {path} in the data directory is damaged, and is ignored.");
+        let advice = "The agent writes it again when it has joined its servers.";
+        cx.event(Event::Found(Box::new(Severity::Notice.finding(
+            "file_damaged",
+            path,
+            problem,
+            advice,
+        ))));
+    }
+    value
+}
+
+const STRANGER_ADVICE: &str = "If that agent only has the address of a failed member, remove the member with `tribune \
+    force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it.";
+
+const CLUSTER_FILE: &str = "identity/cluster";
+const ADDRESS_FILE: &str = "identity/address";
+
+/// The id of a join without a client. Neither the shell nor a repeated write uses it.
+const OWN_JOIN: RequestId = RequestId(u64::MAX);
+
+/// The pause between two such joins.
+const JOIN_PAUSE: Duration = Duration::from_secs(2);
+
+/// How long the diagnosis shows a member of another cluster. Gossip contacts a failed member every 30 seconds.
+const MEMORY: Duration = Duration::from_secs(90);
+
+/// How long it shows a change of the cluster.
+const CHANGE_MEMORY: Duration = Duration::from_hours(24);
+
+/// How many client agents of other clusters are remembered, and how many are shown.
+const STRANGERS_MAX: usize = 64;
+const SHOWN_MAX: usize = 8;

@@ -1,0 +1,118 @@
+//! Copies, namesakes and successors of servers.
+
+use tribune_base::id::{NodeId, Uuid};
+use tribune_core::PoolKind;
+use tribune_raft::{Change, Message};
+
+use crate::late_news::{in_both_modes, roles};
+use crate::world::{LEFT, Sent, World, alive, secs};
+
+#[track_caller]
+fn assert_votes_at_its_address(world: &World, name: &str) {
+    let configuration = world.configuration(&world.leader().unwrap());
+    assert_eq!(configuration.voters.get(&world.id(name)), Some(&world.address(name)));
+    assert_eq!(world.agent(name).refusal(), None);
+}
+
+#[test]
+fn a_copy_of_a_server_stops_while_the_original_runs() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        for original in roles(&world) {
+            let copy = world.start_copy(&original);
+            world.run(secs(1));
+            assert!(world.agent(&copy).refusal().is_some_and(|it| it.contains("node_name")));
+            world.stop(&copy);
+            assert_votes_at_its_address(&world, &original);
+        }
+    });
+}
+
+/// Machines are often stopped or suspended for a clone.
+#[test]
+fn of_a_server_and_its_copy_the_newer_process_stops_when_they_meet_later() {
+    for is_restarted in [false, true] {
+        in_both_modes(3, |mut world| {
+            world.run(secs(5));
+            let [leader, original, _] = roles(&world);
+            world.set_cut_off(&original, true);
+            let copy = world.start_copy(&original);
+            world.run(secs(20));
+            assert_votes_at_its_address(&world, &copy);
+            assert_eq!(world.put(&leader, "/v1/kv/x", "1").0, 200);
+            if is_restarted {
+                world.stop(&original);
+                world.start(&original);
+            }
+            world.set_cut_off(&original, false);
+            world.run(secs(5));
+            let (newer, older) = if is_restarted { (original, copy) } else { (copy, original) };
+            assert!(world.agent(&newer).refusal().is_some());
+            world.stop(&newer);
+            world.run(secs(10));
+            assert_votes_at_its_address(&world, &older);
+            assert!(world.agent(&older).view().snapshot.all().kv_get(b"x").1.is_some());
+        });
+    }
+}
+
+#[test]
+fn a_server_that_announces_the_address_of_another_one_is_reported_and_ignored() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let [leader, follower, _] = roles(&world);
+        let holder =
+            world.agent(&leader).members().find(|it| *it.name == *follower).unwrap().clone();
+        world.forge(
+            PoolKind::Lan,
+            &alive("other", NodeId(Uuid(70)), holder.addr.ip(), &holder.tags),
+        );
+        world.run(secs(20));
+        assert_eq!(world.conflicts(&leader), 1);
+        assert_eq!(world.configuration(&leader).members().count(), 3);
+        assert_votes_at_its_address(&world, &follower);
+    });
+}
+
+#[test]
+fn a_successor_votes_within_fifteen_seconds() {
+    for change in ["disk", "id", "name", "address"] {
+        in_both_modes(3, |mut world| {
+            world.run(secs(5));
+            let [leader, server, _] = roles(&world);
+            world.stop(&server);
+            world.wipe(&server);
+            match change {
+                "name" => world.rename(&server, "new"),
+                "address" => world.change_address(&server),
+                _ => {}
+            }
+            if change != "disk" {
+                world.change_id(&server);
+            }
+            world.start(&server);
+            world.join(&server, &leader);
+            world.run(secs(15));
+            assert!(world.configuration(&server).is_voter(world.id(&server)), "{change}");
+            assert_eq!(world.members(&leader).contains(&(server, LEFT)), change == "name");
+        });
+    }
+}
+
+#[test]
+fn a_server_gets_no_vote_while_it_repairs_its_log() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let [leader, server, _] = roles(&world);
+        world.losses.messages = Some(
+            |_, sent| matches!(sent, Sent::Message(it) if matches!(it.raft(), Some(Message::ReadIndexResponse { .. }))),
+        );
+        world.repair_log(&server);
+        world.change_configuration(&leader, Change::Demote(world.id(&server)));
+        world.run(secs(40));
+        assert!(!world.configuration(&leader).is_voter(world.id(&server)));
+        world.losses.messages = None;
+        world.run(secs(4));
+        assert_votes_at_its_address(&world, &server);
+    });
+}

@@ -119,7 +119,9 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
         return Some(Found { place: "containers", by: id.to_owned(), seed: Some(seed) });
     }
     let (mode, place) = match bug.id() {
-        "S08" | "S09" | "S10" | "S11" | "S12" | "S13" => (Mode::Secure, "--mode secure"),
+        "S08" | "S09" | "S10" | "S11" | "S12" | "S13" | "I03" | "I07" => {
+            (Mode::Secure, "--mode secure")
+        }
         id if id.starts_with('A') || ["D08", "M16", "V04", "V05"].contains(&id) => {
             (Mode::Tokens, "--mode tokens")
         }

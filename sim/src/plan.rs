@@ -7,6 +7,7 @@
 //! al., 2012). Some bugs need a certain combination of faults, or the absence of one. Therefore every fault
 //! is on in some runs and off in others.
 
+mod accidents;
 mod agents;
 mod machines;
 mod operations;
@@ -17,6 +18,7 @@ use tribune_base::time::Duration;
 use tribune_raft::Config;
 use tribune_state::kv_history::Rule;
 
+pub use self::accidents::Accident;
 pub(crate) use self::setup::BEGIN;
 pub use self::setup::{Errand, Mode, Setup};
 use crate::time::SimTime;
@@ -263,6 +265,8 @@ pub enum Fault {
     },
     /// A user, an adversary or the operator of a secure cluster acts.
     Errand(Errand),
+    /// An operator makes a mistake, or a disaster strikes.
+    Accident(Accident),
 }
 
 impl Fault {
@@ -372,6 +376,7 @@ impl Plan {
         let setup = Setup { mode, is_gentle, ..calm.setup };
         let mut plan = Self { duplicate_name, setup, knobs, items, quorum_only, ..calm };
         setup::draw(&mut plan);
+        accidents::draw(&mut plan);
         plan.items.sort_by_key(|it| it.at);
         freeze_some(failover, &mut plan.items);
         if plan.setup.has_users {
@@ -713,7 +718,7 @@ fn in_each_mode_every_kind_of_fault_is_in_some_plans_and_not_in_others() {
             }
         }
         assert!(counts.remove("Errand").is_some(), "{mode}");
-        assert_eq!(counts.len(), 21, "{mode}: {counts:?}");
+        assert_eq!(counts.len(), 22, "{mode}: {counts:?}");
         assert!(counts.values().all(|it| (5..285).contains(it)), "{mode}: {counts:?}");
     }
 }

@@ -191,7 +191,7 @@ impl Summary {
 
     /// Returns the operations that have never succeeded in a mode that has them.
     pub fn missing(&self) -> Vec<(Mode, Operation)> {
-        let pairs = Operation::ALL.into_iter().flat_map(|(operation, first, _)| {
+        let pairs = Operation::listed().flat_map(|(operation, first, _)| {
             Mode::ALL.into_iter().filter(move |it| first <= *it).map(move |it| (it, operation))
         });
         let count = |mode: Mode, it: Operation| Some(self.counts.get(&it.check())?[mode as usize]);

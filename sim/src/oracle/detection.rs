@@ -1,9 +1,12 @@
 //! CH-5, failure detection: the `serfHealth` check of an agent in the catalog matches the state of the
 //! member in the gossip pool. Only a leader writes it, as it sees the member itself, and once for each
 //! change. A new leader does not write it again. After all faults are healed, it is correct.
+//!
+//! ID-3: a leader that gets no gossip from the other voters marks no node as failed.
 
 use std::collections::BTreeMap;
 
+use tribune_base::time::Duration;
 use tribune_gossip::Status as MemberStatus;
 use tribune_raft::{Payload, Persist};
 use tribune_state::catalog::{self, SERF_HEALTH};
@@ -16,6 +19,8 @@ use crate::time::SimTime;
 #[derive(Debug, Default)]
 pub(crate) struct Detection {
     changed: BTreeMap<(usize, String), SimTime>,
+    /// The server that exchanges no gossip, and since when.
+    pub(crate) muted: Option<(usize, SimTime)>,
 }
 
 impl Detection {
@@ -66,6 +71,15 @@ impl Detection {
         if registration.id.is_some_and(|id| tribune_base::id::ServerId::from(id) == it.id()) {
             return;
         }
+        let is_deaf = self
+            .muted
+            .is_some_and(|muted| muted.0 == it.server && muted.1 + NOTICE_MAX < report.now);
+        let is_listed =
+            it.agent.members().any(|it| *it.name == *name && it.status == MemberStatus::Alive);
+        let is_guess = is_deaf && !is_listed && 1 < it.agent.raft().configuration().voters.len();
+        report.require(!is_guess || check.status == Status::Passing, "ID-3", || {
+            format!("{} is cut off from gossip, but marks {name} as failed", it.id())
+        });
         // The member may have changed twice at the same instant.
         if self.changed.get(&(it.server, name.to_owned())) == Some(&report.now) {
             return;
@@ -119,6 +133,9 @@ pub(crate) fn problem(state: &Snapshot, name: &str, runs: bool) -> Option<String
     let is = if runs { "runs" } else { "is down" };
     (!correct).then(|| format!("{name} {is}, but its status in the catalog is {status:?}"))
 }
+
+/// How long a server with the slowest clock takes to notice that it gets no gossip.
+const NOTICE_MAX: Duration = Duration::from_millis(6_100);
 
 const NEEDLE: &[u8] = SERF_HEALTH.as_bytes();
 

@@ -1,7 +1,7 @@
 //! RI-11, pre-vote: a server that had contact with a leader within the last election timeout does not
 //! increase the term, unless the leader requested that with `TimeoutNow`, or a probe has failed since.
 
-use tribune_base::id::Term;
+use tribune_base::id::{ServerId, Term};
 use tribune_base::time::Instant;
 use tribune_raft::{Message, Persist};
 
@@ -26,7 +26,14 @@ impl Disruption {
         }
     }
 
-    pub(crate) fn on_receive(&mut self, server: usize, message: &Message) {
+    pub(crate) fn on_receive(&mut self, it: &After<'_>, from: ServerId, message: &Message) {
+        let (server, raft) = (it.server, it.agent.raft());
+        // A leader asks for pre-votes only after it has stepped down.
+        if matches!(message, Message::RequestPreVote { term, .. } if raft.term() <= *term)
+            && raft.leader() == Some(from)
+        {
+            self.on_probe_failed(it);
+        }
         if let Message::TimeoutNow { term, .. } = message {
             self.timeout_now[server] = self.timeout_now[server].max(*term);
         }

@@ -285,9 +285,9 @@ impl Oracle {
     }
 
     /// Records a message that a server receives at `local`, by its own clock.
-    pub(crate) fn on_receive(&mut self, server: usize, message: &Message, local: Instant) {
-        self.disruption.on_receive(server, message);
-        self.last_contact.on_receive(server, message, local);
+    pub(crate) fn on_receive(&mut self, it: &After<'_>, from: ServerId, message: &Message) {
+        self.disruption.on_receive(it, from, message);
+        self.last_contact.on_receive(it.server, message, it.local);
     }
 
     /// Records that a server could not connect to its leader.

@@ -36,10 +36,18 @@ pub enum Operation {
     RotateClusterKey,
     ReplaceGossipKey,
     PassLifetime,
+    RefuseServer,
+    RefuseClient,
+    ReuseAddress,
+    Mute,
+    PowerOff,
+    StartBeside,
+    Rebuild,
+    MissKey,
 }
 
 impl Operation {
-    /// All operations, each with the first mode that has it, and its description.
+    /// The regular operations, each with the first mode that has it, and its description.
     pub const ALL: [(Self, Mode, &str); 22] = [
         (Self::Stop, Mode::Open, "a server stops in order"),
         (Self::Leave, Mode::Open, "a server leaves"),
@@ -65,9 +73,26 @@ impl Operation {
         (Self::PassLifetime, Mode::Secure, "the lifetime of a certificate passes"),
     ];
 
+    /// The same for the accidents.
+    pub const ACCIDENTS: &[(Self, Mode, &str)] = &[
+        (Self::RefuseServer, Mode::Open, "a copy of a server stops"),
+        (Self::RefuseClient, Mode::Open, "a copy of a client agent stops"),
+        (Self::ReuseAddress, Mode::Open, "a second cluster reuses an address"),
+        (Self::Mute, Mode::Open, "a server is cut off from gossip"),
+        (Self::PowerOff, Mode::Open, "all machines are off for days"),
+        (Self::StartBeside, Mode::Open, "empty servers wait for a stopped one"),
+        (Self::Rebuild, Mode::Open, "the primary datacenter is rebuilt"),
+        (Self::MissKey, Mode::Secure, "a server misses a new gossip key"),
+    ];
+
+    /// Both lists.
+    pub fn listed() -> impl Iterator<Item = (Self, Mode, &'static str)> {
+        Self::ALL.into_iter().chain(Self::ACCIDENTS.iter().copied())
+    }
+
     /// Returns the key under which the operation is counted. It has no invariant.
     pub fn check(self) -> Check {
-        ("", Self::ALL.iter().find(|it| it.0 == self).expect("all operations are listed").2)
+        ("", Self::listed().find(|it| it.0 == self).expect("all operations are listed").2)
     }
 }
 

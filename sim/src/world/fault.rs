@@ -5,7 +5,7 @@ use tribune_core::Input;
 use tribune_raft as raft;
 
 use super::{Event, Host, Operation, World};
-use crate::plan::{Change, Direction, Errand, FOREVER, Fault, Target};
+use crate::plan::{Accident, Change, Direction, Errand, FOREVER, Fault, Target};
 use crate::trace::Place;
 
 /// How a fault ends, with the affected links or agent.
@@ -19,6 +19,10 @@ pub(crate) enum Ending {
     Resume { host: usize, incarnation: u32 },
     /// A disk has free space again.
     Space { server: usize },
+    /// A server exchanges gossip again.
+    Unmute,
+    /// This copy must have stopped.
+    Copy { copy: usize },
 }
 
 impl World {
@@ -30,12 +34,18 @@ impl World {
         let what = self.plan.items[item].what;
         self.note(Place::World, "fault", item as u64, || format!("#{item} {what:?}"));
         // Setting a clock is no reason to miss a time limit, unless certificates depend on it.
-        self.access.is_calm &= if let Fault::Errand(errand) = what {
+        let is_harmless = if let Fault::Errand(errand) = what {
             !matches!(errand, Errand::Age(_) | Errand::CutForGood)
         } else {
             matches!(what, Fault::Step { .. }) && self.secure.is_none()
+                || matches!(what, Fault::Accident(Accident::Copy { .. } | Accident::Rebuild { .. }))
         };
+        self.access.is_calm &= is_harmless;
+        if !is_harmless {
+            self.end_copy();
+        }
         match what {
+            Fault::Accident(accident) => self.begin_accident(item, accident),
             Fault::Errand(errand) => self.run_errand(errand),
             Fault::Split { side, length } => {
                 self.cut(item, length, |from, to| side >> from & 1 != side >> to & 1);
@@ -100,10 +110,12 @@ impl World {
             }
             Ending::Resume { .. } => {}
             Ending::Space { server } => self.free_space(server),
+            Ending::Unmute => self.oracles.primary.detection.muted = None,
+            Ending::Copy { copy } => self.check_copy_has_stopped(copy),
         }
     }
 
-    fn target_host(&self, target: Target) -> usize {
+    pub(super) fn target_host(&self, target: Target) -> usize {
         match target {
             Target::Host(server) => server,
             Target::Leader(server) => self.leader().unwrap_or(server),

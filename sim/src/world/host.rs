@@ -13,6 +13,7 @@
 //! | `task` | snapshots, registration files and health checks |
 //! | `join` | `retry_join`, and the stored members |
 //! | `upload` | restores of backups |
+//! | `outsider` | the whole shell of an agent that does not belong to the cluster |
 
 mod attempt;
 mod call;
@@ -22,6 +23,7 @@ mod doubt;
 mod edge;
 mod join;
 mod log;
+mod outsider;
 mod probe;
 mod task;
 mod transport;
@@ -43,6 +45,7 @@ use tribune_raft::{ProbeResult, Role};
 use self::attempt::InProgress;
 pub(super) use self::edge::Sender;
 use self::join::Joining;
+pub(super) use self::outsider::Outsider;
 use self::task::Task;
 pub(super) use self::transport::Arrival;
 use self::upload::Uploading;
@@ -273,6 +276,9 @@ impl World {
                 disk.hard_state().term
             )
         });
+        if let Some(outsider) = self.outsider_at(self.hosts[n].ip()) {
+            self.stop_outsider(outsider);
+        }
         self.step(n, |_| {});
         self.begin_security(n);
         self.begin_joining(n);
@@ -284,6 +290,7 @@ impl World {
             self.oracles.of(n).on_pause(n);
         }
         self.hosts[n].agent = None;
+        self.end_copy();
         self.crashes += 1;
         self.access.is_calm = false;
         let pending = self.disks[n].pending();
@@ -377,7 +384,7 @@ impl World {
 
     /// Schedules an event for the current incarnation of an agent.
     fn schedule(&mut self, n: usize, at: SimTime, what: HostEvent) {
-        self.heap.push(at, Event::Host { host: n, incarnation: self.hosts[n].incarnation, what });
+        self.heap.push(at, Event::Host { host: n, incarnation: self.machine(n).incarnation, what });
     }
 
     pub(super) fn on_host_event(&mut self, n: usize, incarnation: u32, event: HostEvent) {
@@ -429,6 +436,9 @@ impl World {
         let Some(agent) = &mut host.agent else { return };
         let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
         agent.follow_clock(host.shell.now, wall);
+        if !agent.is_acting() {
+            self.oracles.of(n).on_pause(n);
+        }
         // Timeouts come first, because a late heartbeat causes an election.
         let is_due = agent.poll_timeout() <= host.shell.now;
         if is_due {
@@ -476,6 +486,7 @@ impl World {
 
     fn execute(&mut self, n: usize, output: Output) {
         self.access.on_output(n, &output);
+        self.check_identity(n, &output);
         match output {
             Output::Packet { pool, to, bytes } => self.send_packet(n, pool, to, bytes),
             Output::Call { to, id, wait, call } => self.call(n, &to, id, wait, call),

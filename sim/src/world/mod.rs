@@ -15,6 +15,7 @@
 //! by the same function as in production, and equal queries share one rendering.
 
 pub mod access;
+mod accident;
 mod client;
 mod count;
 mod describe;
@@ -40,7 +41,7 @@ use self::client::ClientEvent;
 pub use self::count::{Check, Operation};
 use self::disk::Disk;
 use self::heap::Heap;
-use self::host::{Arrival, Host, HostEvent};
+use self::host::{Arrival, Host, HostEvent, Outsider};
 use self::net::Network;
 use crate::choice::SeededChoice;
 use crate::client::{Client, Record, Ticket};
@@ -104,6 +105,9 @@ struct World {
     heap: Heap<Event>,
     net: Network,
     hosts: Vec<Host>,
+    /// The agents that accidents have started.
+    outsiders: Vec<Outsider>,
+    accidents: accident::Accidents,
     /// The disks of the hosts, in the same order.
     disks: Vec<Disk>,
     clients: Vec<Client>,
@@ -183,6 +187,8 @@ impl World {
             heap: Heap::new(),
             net: Network::new(plan.seed, count),
             hosts,
+            outsiders: Vec::new(),
+            accidents: accident::Accidents::default(),
             disks: access.first_disks(plan),
             clients: scripts.into_iter().map(Client::new).collect(),
             calls: BTreeMap::new(),
@@ -211,6 +217,9 @@ impl World {
         self.begin_ticks();
         self.heap.push(self.plan.heal_at, Event::Heal);
         while self.violation().is_none() && !self.is_over() && self.advance() {}
+        if self.violation().is_none() {
+            self.rebuild();
+        }
     }
 
     fn violation(&self) -> Option<&Violation> {
@@ -237,10 +246,13 @@ impl World {
     }
 
     fn dispatch(&mut self, event: Event) {
-        if let Event::Arrive { host, .. } | Event::Host { host, .. } = event
-            && let Some(backlog) = self.hosts[host].backlog()
-        {
-            return backlog.push(event);
+        if let Event::Arrive { host, .. } | Event::Host { host, .. } = event {
+            let Some(own) = self.hosts.get_mut(host) else {
+                return self.on_outsider_event(host, event);
+            };
+            if let Some(backlog) = own.backlog() {
+                return backlog.push(event);
+            }
         }
         match event {
             Event::Arrive { host, what } => self.arrive(host, what),

@@ -91,6 +91,14 @@ impl Network {
         [a * self.agents + b, b * self.agents + a].iter().all(|it| self.links[*it].cuts == 0)
     }
 
+    /// The same, and none delays a message.
+    pub(crate) fn is_clear(&self, now: SimTime, a: usize, b: usize) -> bool {
+        self.connects(a, b)
+            && [a * self.agents + b, b * self.agents + a]
+                .iter()
+                .all(|it| self.links[*it].clogged_until <= now)
+    }
+
     /// Cancels the duplicate of the last message.
     pub(crate) fn withdraw(&mut self, from: usize, to: usize) {
         self.link(from, to).in_flight -= 1;

@@ -21,6 +21,7 @@ impl World {
                 self.crash(n);
             }
         }
+        self.heal_accidents();
         let servers = self.servers_to_heal();
         self.healed = servers.iter().copied().chain(self.plan.servers..self.hosts.len()).collect();
         self.note(Place::World, "heal", servers.len() as u64, || {

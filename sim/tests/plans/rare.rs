@@ -53,7 +53,7 @@ fn a_write_may_stay_unknown_at_an_agent_that_has_lost_its_name() {
 
 /// The leader removes a server, but the confirmation does not reach that server. So it keeps running.
 #[test]
-fn a_write_may_stay_unknown_at_a_removed_server() {
+fn a_removed_server_asks_the_others_what_became_of_its_write() {
     let mut plan = Plan::calm_with(0, 3, 0, SECONDS * 15);
     plan.items = vec![
         item(3_500, Fault::Transfer { to: Some(0) }),
@@ -61,7 +61,7 @@ fn a_write_may_stay_unknown_at_a_removed_server() {
         item(4_700, Fault::Leave { target: Target::Host(2), down: SECONDS }),
         item(4_990, isolate(2, Direction::To, SECONDS * 6)),
     ];
-    assert_eq!(outcome_of_write(plan, 2), Unknown);
+    assert_eq!(outcome_of_write(plan, 2), Done(true));
 }
 
 #[test]

@@ -29,6 +29,17 @@ impl Access {
         });
     }
 
+    /// The number of keys and global rows in the secondary datacenter that only their source may delete.
+    pub(in crate::world) fn replicated_rows(&self) -> usize {
+        if !self.has_secondary() {
+            return 0;
+        }
+        let state = self.newest(1);
+        let global = state.all().acl_rows().filter(|it| it.is_global());
+        let lasting = global.filter(|it| it.token().is_none_or(|it| it.expires.is_none()));
+        lasting.count() + self.setup.replicated_prefix.map_or(0, |it| keys(state, it).len())
+    }
+
     /// Describes how the keys below the prefix differ between the datacenters, if they do.
     pub(super) fn replica_problem(&mut self) -> Option<String> {
         let prefix = self.setup.replicated_prefix?;

@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 use tribune_base::cbor;
 use tribune_base::time::Duration;
 use tribune_core::Input;
-use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Reply, RpcError};
+use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Kinship, Reply, RpcError};
 
+use super::config::DATACENTERS;
 use super::transport::Traffic;
 use super::{Event, HostEvent, RESET, Sender, Subject, World};
 
 impl World {
     /// Returns the connection id of the calls that an agent makes, which changes when the agent restarts.
-    fn connection(&self, n: usize) -> u64 {
-        (n as u64) << 32 | u64::from(self.hosts[n].incarnation)
+    pub(super) fn connection(&self, n: usize) -> u64 {
+        (n as u64) << 32 | u64::from(self.machine(n).incarnation)
     }
 
     /// Sends a call to the agent at `address`.
@@ -25,9 +26,37 @@ impl World {
         oracle.entropy.on_call(&mut oracle.report, n, node, &call);
         self.check_encoding(|| Frame::Request { id, wait_ms: 0, call: call.clone() });
         let id = IncomingId { connection: self.connection(n), call: id };
-        let Some(to) = self.resolve(address) else {
+        self.send_call(n, address, id, wait, call);
+    }
+
+    /// What the handshake tells the agent `n` about the agent `to`.
+    fn kinship(&self, n: usize, to: usize) -> Kinship {
+        let (caller, other) = (self.machine(n), self.machine(to));
+        let Some((own, theirs)) = caller.agent().zip(other.agent()) else { return Kinship::Own };
+        let founded = own.clusters().first().zip(theirs.clusters().first());
+        if caller.id == other.id {
+            Kinship::Twin
+        } else if caller.datacenter == other.datacenter && founded.is_some_and(|it| it.0 != it.1) {
+            Kinship::Stranger
+        } else {
+            Kinship::of(own.origins(), DATACENTERS[other.datacenter], theirs.clusters())
+        }
+    }
+
+    pub(super) fn send_call(
+        &mut self,
+        n: usize,
+        address: &str,
+        id: IncomingId,
+        wait: Duration,
+        call: Call,
+    ) {
+        let Some(to) = self.machine_at(address) else {
             return self.fail_call(id, RpcError::Unsent, NO_HOST);
         };
+        if self.kinship(n, to) < call.kinship() {
+            return self.fail_call(id, RpcError::Unsent, RESET);
+        }
         self.calls.insert(id, to);
         self.send(n, to, Traffic::Call { id, wait, call: Box::new(call) });
     }
@@ -93,7 +122,7 @@ impl World {
     /// The number of calls from the secondary datacenter that this server has not answered. They never end, because
     /// the copies there wait for the next change.
     pub(in crate::world) fn remote_calls(&self, n: usize) -> usize {
-        let is_remote = |it: &&Sender| matches!(it, Sender::Agent(id, _) if self.hosts[caller(*id)].datacenter != 0);
+        let is_remote = |it: &&Sender| matches!(it, Sender::Agent(id, _) if self.machine(caller(*id)).datacenter != 0);
         self.hosts[n].shell.senders.values().filter(is_remote).count()
     }
 

@@ -51,7 +51,6 @@ impl World {
         let has_jumped = Some(since) <= self.hosts[n].jumped;
         let has_had_quorum = self.healed.contains(&n)
             && !self.has_lost_name(n)
-            && !self.is_removed(n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
         let holds = began + WRITE_MAX <= now && !has_had_quorum || has_jumped;
         self.oracles.of(n).report.require(holds, "KV-4", || {
@@ -72,13 +71,6 @@ impl World {
         self.plan.duplicate_name
             && !host.is_server
             && servers.map(Agent::members).all(|mut it| it.any(is_namesake))
-    }
-
-    /// Whether this server is out of the group at its own request. It learns of no leader until it is added again.
-    fn is_removed(&self, n: usize) -> bool {
-        let (oracles, id) = (&self.oracles.primary, self.hosts[n].id.into());
-        oracles.departures.has_left(n)
-            && oracles.membership.committed().is_some_and(|it| !it.is_member(id))
     }
 
     pub(super) fn count_inquiry(&mut self, result: &Result<Response, Error>) {

@@ -75,7 +75,7 @@ impl World {
         for action in actions {
             let call = match action {
                 Action::Check => Call::NeedsRejoin { pool },
-                Action::Join(source) => Call::Join { pool, addrs: self.addresses(n, pool, source) },
+                Action::Join(source) => source.call(pool, self.addresses(n, pool, source)),
             };
             self.step(n, |world| world.hosts[n].submit(Sender::Join(pool, action), call));
         }

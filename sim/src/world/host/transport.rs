@@ -15,6 +15,7 @@ use crate::client::{self, Ticket};
 use crate::time::SimTime;
 use crate::trace::Place;
 use crate::world::describe;
+use crate::world::net::Fate;
 
 /// Data that reaches a host.
 #[derive(Debug)]
@@ -41,6 +42,14 @@ pub(crate) enum Traffic {
     Cancel(IncomingId),
 }
 
+impl Traffic {
+    fn is_gossip(&self) -> bool {
+        matches!(self, Self::Packet(..))
+            || matches!(self, Self::Call { call, .. } if matches!(**call, Call::Exchange { .. }))
+            || matches!(self, Self::Response { result, .. } if matches!(**result, Ok(Reply::Exchange { .. })))
+    }
+}
+
 impl World {
     pub(super) fn send_message(&mut self, n: usize, address: &str, message: ServerMessage) {
         if let Some(message) = message.raft() {
@@ -50,7 +59,7 @@ impl World {
             let decoded = cbor::decode(&cbor::encode(&message));
             assert_eq!(decoded.as_ref(), Ok(&message), "encoding changes a message");
         }
-        if let Some(to) = self.resolve(address) {
+        if let Some(to) = self.machine_at(address) {
             self.send(n, to, Traffic::Message(self.hosts[n].id.into(), Box::new(message)));
         }
     }
@@ -62,7 +71,7 @@ impl World {
         address: SocketAddr,
         packet: Bytes,
     ) {
-        if let Some(to) = host_at(&self.hosts, address) {
+        if let Some(to) = self.outsider_at(address.ip()).or_else(|| host_at(&self.hosts, address)) {
             self.send(n, to, Traffic::Packet(pool, packet));
         }
     }
@@ -72,12 +81,23 @@ impl World {
         host_at(&self.hosts, address.parse().ok()?)
     }
 
+    /// The same, or the number of an outsider.
+    pub(super) fn machine_at(&self, address: &str) -> Option<usize> {
+        let address: SocketAddr = address.parse().ok()?;
+        self.outsider_at(address.ip()).or_else(|| host_at(&self.hosts, address))
+    }
+
     /// Sends traffic, which may be lost or delayed. Raft messages and packets may also arrive twice.
     pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
         if !self.is_readable(from, to, &traffic) {
             return self.lose(from, to, &traffic);
         }
-        let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
+        let fate = match from.max(to) < self.hosts.len() {
+            true => self.net.fate(self.now, from, to, &self.plan.knobs),
+            false => {
+                Fate { first: self.passes_outside(from, to).then(|| self.now + RESET), again: None }
+            }
+        };
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
         let may_repeat = matches!(&traffic, Traffic::Message(_, it) if it.raft().is_some())
             || matches!(traffic, Traffic::Packet(..));
@@ -97,17 +117,28 @@ impl World {
         match traffic {
             Traffic::Packet(..) => self.reads_gossip(to, from),
             Traffic::Call { call, .. } if matches!(**call, Call::Exchange { .. }) => {
-                self.shakes_hands(from, to)
-                    && self.reads_gossip(to, from)
-                    && self.reads_gossip(from, to)
+                self.gossips(from, to)
             }
             Traffic::Call { .. } | Traffic::Message(..) => self.shakes_hands(from, to),
             Traffic::Response { .. } | Traffic::Cancel(_) => true,
         }
     }
 
+    /// Whether two agents can complete an exchange of gossip.
+    pub(in crate::world) fn gossips(&self, a: usize, b: usize) -> bool {
+        self.shakes_hands(a, b)
+            && self.reads_gossip(a, b)
+            && self.reads_gossip(b, a)
+            && !self.is_muted(a, b)
+    }
+
+    fn is_muted(&self, a: usize, b: usize) -> bool {
+        self.oracles.primary.detection.muted.is_some_and(|it| it.0 == a || it.0 == b)
+    }
+
     fn lose(&mut self, from: usize, to: usize, traffic: &Traffic) {
         match traffic {
+            Traffic::Message(..) if self.hosts.len() <= from.max(to) => {}
             Traffic::Message(_, message) => self.note(Place::Host(from), "lost", to as u64, || {
                 format!("to {}: {}", Place::Host(to), describe::message(message))
             }),
@@ -155,7 +186,14 @@ impl World {
                 return is_up;
             }
         };
-        let arrives = self.net.arrive(from, n) && !self.is_left_over(sent, traffic);
+        let is_linked = if from < self.hosts.len() {
+            self.net.arrive(from, n)
+        } else {
+            self.passes_outside(from, n)
+        };
+        let is_dropped =
+            self.is_left_over(sent, traffic) || self.is_muted(from, n) && traffic.is_gossip();
+        let arrives = is_linked && !is_dropped;
         if let (Traffic::Call { id, .. }, false) = (traffic, is_up) {
             self.fail_call(*id, RpcError::Unsent, RESET);
         } else if !arrives {
@@ -176,30 +214,34 @@ impl World {
     }
 
     /// What the certificate of `from` proves to `to`.
-    fn peer(&self, from: usize, to: usize) -> Peer {
-        let Host { name, is_server, datacenter, .. } = &self.hosts[from];
+    pub(super) fn peer(&self, from: usize, to: usize) -> Peer {
+        let Host { name, is_server, datacenter, .. } = self.machine(from);
         let role = match is_server {
             _ if !self.plan.setup.has_certificates() => return Peer::UNPROVEN,
             false => Role::Agent,
-            true if *datacenter == self.hosts[to].datacenter => Role::Server,
+            true if *datacenter == self.machine(to).datacenter => Role::Server,
             true => Role::OtherDatacenter(DATACENTERS[*datacenter].into()),
         };
         Peer { role, node: Some(name.as_str().into()) }
     }
 
     fn receive(&mut self, n: usize, from: usize, sent: SimTime, traffic: Traffic) {
-        let (now, place, sender) = (self.now, Place::Host(n), Some((Place::Host(from), sent)));
+        let (now, place, sender) = (
+            self.now,
+            Place::Host(n),
+            (from < self.hosts.len()).then_some((Place::Host(from), sent)),
+        );
         let input = match traffic {
             Traffic::Message(id, message) => {
                 if let Some(message) = message.raft() {
-                    self.oracles.of(n).on_receive(n, message, self.hosts[n].shell.now);
+                    self.oracles.of(n).on_receive(&self.hosts[n].after(n), id, message);
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
                 self.trace.note_from(now, place, "deliver", sender, digest, text);
                 Input::Message { from: id, peer: self.peer(from, n), message: *message }
             }
             Traffic::Packet(pool, packet) => {
-                let from = pool_address(pool, self.hosts[from].place, self.hosts[from].subnet);
+                let from = pool_address(pool, self.machine(from).place, self.machine(from).subnet);
                 Input::Packet { pool, from, packet }
             }
             Traffic::Call { id, wait, call } => {

@@ -8,7 +8,7 @@ use tribune_core::security::renewal::{
     renews_at_start,
 };
 use tribune_core::{Call, PoolKind, Reply};
-use tribune_state::trust::{GRACE, KeyId};
+use tribune_state::trust::KeyId;
 
 use super::oracle::Claim;
 use super::{Certificate, Phase, Process, Then};
@@ -149,7 +149,7 @@ impl World {
             }
             renewal.on_renewed(&previous, &standing);
             if is_alone {
-                let join = Call::Join { pool: PoolKind::Lan, addrs: standing.servers };
+                let join = Call::Rejoin { pool: PoolKind::Lan, addrs: standing.servers };
                 world.submit_then(n, join, move |world, _| world.await_renewal(n, renewal));
             } else {
                 world.await_renewal(n, renewal);
@@ -180,7 +180,7 @@ impl World {
                 self.later(n, pause, move |world| world.apply(n, application, then));
             }
             ApplicationStep::Ask(server, request) => {
-                let handshake = if request.proof == Proof::Certificate {
+                let handshake = if application.presents_certificate() {
                     (self.shells()[n].certificate.clone(), self.shells()[n].trusted.clone())
                 } else {
                     (None, self.secure().operator.token_of(n).iter().map(|it| it.1).collect())
@@ -222,9 +222,10 @@ impl World {
         self.fail_request(serial, delay + ANSWER_MAX, "no answer");
         self.at(self.now + delay, move |world| {
             let server = &world.shells()[to];
-            // A server also accepts a certificate that has expired recently, or is not valid yet.
+            // A server also accepts a certificate that has expired, or is not valid yet.
             let is_renewable = |it: &Certificate| {
-                server.trusted.contains(&it.authority) && world.wall(to) < it.expires + GRACE
+                server.trusted.contains(&it.authority)
+                    && request.proof.counts_certificate(it.expires, world.wall(to))
             };
             let is_trusted = server
                 .certificate

@@ -12,9 +12,10 @@ use tribune_base::time::Duration;
 use tribune_core::security::enroll::{Node, Proof, Request, commit, committed};
 use tribune_core::{Answer, Call};
 use tribune_gossip::Status;
-use tribune_state::trust::{Command, Invitation, KeyId};
+use tribune_state::trust::{Command, GRACE, Invitation, KeyId};
 
 use super::{Certificate, Phase, Process, TICK, gossip_key};
+use crate::plan::Fault;
 use crate::time::SimTime;
 use crate::trace::Place;
 use crate::world::{Operation, World};
@@ -100,7 +101,7 @@ impl World {
                 self.evict_stranger();
             }
         }
-        if self.is_healed() {
+        if self.is_healed() && !self.secure().is_over {
             self.check_recovery_of_keys();
         }
         self.at(self.now + TICK, Self::tick);
@@ -108,7 +109,7 @@ impl World {
 
     /// Sets all clocks ahead by hours.
     pub(in crate::world) fn age(&mut self, time: Duration) {
-        self.secure().operator.age += time;
+        self.secure.iter_mut().for_each(|it| it.operator.age += time);
         self.note(Place::World, "age", time.as_secs(), || format!("{time:?}"));
         for n in 0..self.hosts.len() {
             self.hosts[n].offset += time;
@@ -167,7 +168,8 @@ impl World {
         });
     }
 
-    /// Starts a new agent. If it has ended before, it gets a token for exactly its name.
+    /// Starts a new agent. If it has ended before, it gets a token for exactly its name. One whose certificate
+    /// cannot be renewed gets a token for any agent.
     fn invite_agent(&mut self) {
         if self.plan.agents == 0 {
             return;
@@ -175,6 +177,16 @@ impl World {
         let n = self.plan.servers + self.below(self.plan.agents);
         // The third agent joins late.
         let is_early = n == self.plan.servers + 2 && !self.is_healed() && self.below(8) != 0;
+        let has_lapsed = self.shells()[n]
+            .certificate
+            .as_ref()
+            .is_some_and(|it| it.expires + GRACE <= self.wall(n));
+        if has_lapsed {
+            self.secure().operator.missed.insert(n);
+            return self.invite("a*", Some(1), move |world, token| {
+                _ = world.secure().operator.given.insert(n, token);
+            });
+        }
         if self.shells()[n].phase != Phase::Off || is_early {
             return;
         }
@@ -261,7 +273,7 @@ impl World {
         });
     }
 
-    /// Sends the next command for the gossip key to a server that sees all servers. After a failure, the operator
+    /// Sends the next command for the gossip key to a server that sees enough servers. After a failure, the operator
     /// begins again.
     fn command_gossip_key(&mut self) {
         let Operator { gossip_command, commanded, .. } = self.secure().operator;
@@ -276,7 +288,13 @@ impl World {
             members.filter(|it| it.status == Status::Alive).map(|it| it.id).collect();
         let missed: Vec<_> =
             (0..self.shells().len()).filter(|it| !alive.contains(&self.hosts[*it].id)).collect();
-        if missed.iter().any(|it| self.hosts[*it].is_server) {
+        let earlier = self.secure().operator.missed.clone();
+        let behind =
+            (0..self.plan.servers).filter(|it| missed.contains(it) || earlier.contains(it)).count();
+        // The keys of most voters prevail, so those that miss the change must stay a minority.
+        let has_fixed_voters =
+            !self.plan.has(|it| it.replaces_members() || matches!(it, Fault::Change { .. }));
+        if usize::from(has_fixed_voters && 1 < self.plan.servers) < behind {
             return;
         }
         let process = self.process(n);
@@ -295,6 +313,7 @@ impl World {
         self.submit_then(n, Call::Keyring(call), move |world, reply| {
             let succeeded = reply.is_ok_and(|it| Response::from(Answer::from(it)).status == 200);
             world.count_if(succeeded && position == 2, Operation::ReplaceGossipKey);
+            world.count_if(succeeded && position == 2 && behind != 0, Operation::MissKey);
             let operator = &mut world.secure().operator;
             operator.commanded = None;
             operator.gossip_command =

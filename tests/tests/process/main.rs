@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod accidents;
 mod acl;
 mod addresses;
 mod backup;

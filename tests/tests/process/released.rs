@@ -47,6 +47,33 @@ fn the_data_directory_of_format_2_opens() {
 }
 
 #[test]
+fn the_data_directory_of_format_3_opens_with_the_sources_of_its_replicas() {
+    let mut server = unpack("format-3");
+    let _rebuilt = start_source(&mut server);
+    replicate(&mut server, "snapshot");
+    replicate(&mut server, "log");
+    start_and_compare(&mut server);
+    eventually("both prefixes are paused", || {
+        server.get("/v1/operator/kv/replication").text().matches("is paused").count() == 2
+    });
+}
+
+/// Starts another datacenter, which the server joins.
+fn start_source(server: &mut Agent) -> Agent {
+    let source = Agent::start_server("s1", "source", &[]);
+    server.add_argument(format!("-retry-join-wan={}", source.wan));
+    source
+}
+
+/// Lets the server copy one more prefix from that datacenter.
+fn replicate(server: &mut Agent, place: &str) {
+    let setting = format!(
+        r#"kv_replication {{ source_datacenter = "source" prefixes = ["copied/{place}"] }}"#
+    );
+    server.arguments.insert(1, format!("-hcl={setting}"));
+}
+
+#[test]
 fn the_data_directory_of_a_secure_server_opens() {
     let mut server = unpack("f699476-secure");
     start_and_compare(&mut server);

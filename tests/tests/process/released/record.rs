@@ -5,14 +5,14 @@
 //!     cargo test --test process released::record -- --ignored
 //! ```
 //!
-//! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure.
+//! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure. With `format-3`, it replicates keys.
 
 use std::{env, fs};
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 
-use super::{archive, call, prepare, tar, wait_until_ready, with_token};
+use super::{archive, call, prepare, replicate, start_source, tar, wait_until_ready, with_token};
 
 #[test]
 #[ignore = "it records the data of a new release"]
@@ -22,6 +22,7 @@ fn the_data_of_a_release() {
     let (has_all_tables, is_secure) = (name != "e57c50d", name.ends_with("secure"));
     let mut server = prepare(&name);
     server.binary = env::var_os("TRIBUNE_OLD_BINARY").unwrap().into();
+    let source = (name == "format-3").then(|| start_source(&mut server));
     if has_all_tables {
         server.add_argument(r#"-hcl=kv_history { prefix = "" max_age = "876000h" } mass_failure { action = "keep" min_instances = 2 }"#);
     }
@@ -29,8 +30,15 @@ fn the_data_of_a_release() {
     let mut paths = Vec::new();
     for place in ["snapshot", "log"] {
         server.kill();
+        source.iter().for_each(|_| replicate(&mut server, place));
         server.spawn();
         wait_until_ready(&mut server);
+        if let Some(source) = &source {
+            let path = format!("/v1/kv/copied/{place}");
+            call(source, "PUT", &path, "1");
+            eventually("the key is copied", || server.get(&path).status == 200);
+            paths.push(path);
+        }
         let mut recorder = Recorder { server: &server, place, paths: &mut paths };
         recorder.first_tables();
         if has_all_tables {

@@ -1,0 +1,89 @@
+//! Operators' accidents in a secure datacenter.
+
+mod clusters;
+mod copies;
+mod failover;
+mod keys;
+
+use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
+
+/// Starts a datacenter with a key, and with a service at its client agent.
+fn start() -> Datacenter {
+    let all = Datacenter::start(Mode::Secure);
+    fill(&all);
+    all
+}
+
+fn fill(all: &Datacenter) {
+    all.client.run(&["kv", "put", "config/colour", "blue"]);
+    all.client.run(&["services", "register", "-name=web"]);
+    eventually("the catalog has the service", || has_service(&all.client));
+}
+
+fn has_service(agent: &Agent) -> bool {
+    agent.get("/v1/health/service/web?passing").text().contains(r#""Node":"c1""#)
+}
+
+fn has_key(agent: &Agent) -> bool {
+    agent.try_call("GET", "/v1/kv/config/colour?raw", b"").is_ok_and(|it| it.text() == "blue")
+}
+
+/// The status of a member in the pool of an agent.
+fn status(agent: &Agent, member: &str) -> Option<u64> {
+    let members = agent.get(&format!("/v1/agent/members?filter=Name=={member}"));
+    (members.status == 200).then(|| members.json()[0]["Status"].as_u64())?
+}
+
+/// Waits until the diagnosis at an agent has a finding of this kind. Returns it as JSON.
+#[track_caller]
+fn finding(agent: &Agent, kind: &str) -> String {
+    let mut found = None;
+    eventually(&format!("the diagnosis has {kind}"), || {
+        let diagnosis =
+            agent.try_call("GET", "/v1/operator/diagnose", b"").ok().filter(|it| it.status == 200);
+        let all =
+            diagnosis.and_then(|it| it.json()["Findings"].as_array().cloned()).unwrap_or_default();
+        found = all.into_iter().find(|it| it["Kind"] == kind);
+        found.is_some()
+    });
+    found.unwrap().to_string()
+}
+
+/// The arguments of an agent that begin with one of these flags.
+fn flags<'a>(agent: &'a Agent, names: &[&str]) -> Vec<&'a str> {
+    let all = agent.arguments.iter().map(String::as_str);
+    all.filter(|it| names.iter().any(|name| it.starts_with(name))).collect()
+}
+
+/// Prepares the only server of another cluster, which has the cluster key of `all`.
+fn prepare_lone_server(all: &Datacenter, name: &str) -> Agent {
+    let own = ["-server", "-secure", "-bootstrap-expect=1", "-bind=127.0.0.1", "-https-port=-1"];
+    let mut server = Agent::prepare_as(
+        name,
+        &[&own[..], &flags(&all.servers[0], &["-cluster-key-file"])].concat(),
+    );
+    server.token.clone_from(&all.client.token);
+    server
+}
+
+/// Starts the only server of `dc2`, which copies the tokens of `all` and its keys below `config/`.
+fn start_secondary(all: &Datacenter) -> Agent {
+    let mut server = prepare_lone_server(all, "r1");
+    let token = all.client.token.as_ref().unwrap();
+    server.add_argument(format!(
+        r#"-hcl=datacenter = "dc2" primary_datacenter = "dc1" retry_interval_wan = "1s"
+           acl {{ tokens {{ replication = {token:?} }} }}
+           kv_replication {{ source_datacenter = "dc1" prefixes = ["config/"] token = {token:?} }}"#
+    ));
+    server.arguments.extend(all.servers.iter().map(|it| format!("-retry-join-wan={}", it.wan)));
+    server.spawn();
+    eventually("dc2 has the key", || {
+        server.assert_runs();
+        has_key(&server)
+    });
+    server
+}
+
+const ALIVE: Option<u64> = Some(1);
+const FAILED: Option<u64> = Some(4);

@@ -64,8 +64,10 @@ impl PendingRead {
         // Jitter spreads the next requests of clients that arrived at the same time.
         let wait = read.wait + cx.rng.up_to(read.wait / 16);
         let deadline = cx.wait_deadline(wait, wait_max);
-        // A blocking query does not wait for a leader much longer than for a change.
-        let end = if read.min_index == Index(0) { Instant::NEVER } else { deadline + TRAVEL_MAX };
+        // A blocking query does not wait for a leader much longer than for a change, unless its sender does.
+        let is_patient = read.min_index == Index(0)
+            || wait_max.is_some_and(|it| read.wait + cx.config().hold_max <= it);
+        let end = if is_patient { Instant::NEVER } else { deadline + TRAVEL_MAX };
         Self {
             read,
             is_confirmation: false,

@@ -9,7 +9,7 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::network::Network;
 
-use super::{fill, start, start_secondary};
+use super::{fill, start_secondary};
 
 /// With this election timeout, a second wait for it would be longer than a request is held.
 #[test]
@@ -29,10 +29,14 @@ fn no_request_fails_after_a_network_gap() {
     }
 }
 
+/// The election takes longer than the query's wait and its way.
 #[test]
 #[ignore = "use .ci/run processes"]
 fn a_short_blocking_query_of_another_datacenter_waits_for_its_next_leader() {
-    let all = start();
+    let all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument("-hcl=performance { raft_multiplier = 3, fast_failover = false }");
+    });
+    fill(&all);
     let secondary = start_secondary(&all);
     let path = format!(
         "/v1/kv/config/colour?raw&dc=dc1&wait=200ms&index={}",
@@ -56,8 +60,9 @@ fn a_short_blocking_query_of_another_datacenter_waits_for_its_next_leader() {
 fn use_small_disk(agent: &mut Agent) {
     if agent.arguments.iter().any(|it| it == "-server") {
         let dir = agent.data().join("raft").display().to_string();
-        let script =
-            format!(r#"mkdir -p {dir} && mount -t tmpfs -o size=64m none {dir} && exec "$0" "$@""#);
+        let script = format!(
+            r#"mkdir -p {dir} && mount -t tmpfs -o size=256m none {dir} && exec "$0" "$@""#
+        );
         let (wrapper, binary) = (agent.dir().join("small-disk"), agent.binary.display());
         let text = format!(
             "#!/bin/sh\n[ \"$1\" = agent ] || exec {binary} \"$@\"\nexec unshare -m sh -c '{script}' {binary} \"$@\"\n"
@@ -65,7 +70,6 @@ fn use_small_disk(agent: &mut Agent) {
         std::fs::write(&wrapper, text).unwrap();
         std::fs::set_permissions(&wrapper, std::os::unix::fs::PermissionsExt::from_mode(0o700))
             .unwrap();
-        agent.add_argument("-hcl=raft_logstore { wal { segment_size_mb = 2 } }");
         agent.binary = wrapper;
     }
 }
@@ -76,14 +80,14 @@ fn writes_wait_while_a_leader_with_a_full_disk_hands_over() {
     let all = Datacenter::start_with(Mode::Secure, use_small_disk);
     let leader = &all.servers[all.leader()];
     let path = format!("/proc/{}/root{}/raft/ballast", leader.pid(), leader.data().display());
-    std::fs::File::create(path).unwrap().write_all(&vec![1; 64 << 20]).unwrap_err();
+    std::fs::File::create(path).unwrap().write_all(&vec![1; 256 << 20]).unwrap_err();
     let is_done = AtomicBool::new(false);
     scope(|scope| {
         for caller in all.agents().map(Agent::caller).flat_map(|it| [it.clone(), it]) {
             let is_done = &is_done;
             scope.spawn(move || {
                 for _ in (0..2_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                    let response = caller.call("PUT", "/v1/kv/large", &vec![2; 16 << 10]).unwrap();
+                    let response = caller.call("PUT", "/v1/kv/large", &vec![2; 64 << 10]).unwrap();
                     assert_eq!(response.text(), "true");
                     sleep(Duration::from_millis(2));
                 }

@@ -46,6 +46,7 @@ fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
     for (first, group, count) in [
         (Mode::Open, "DN", 2),
         (Mode::Open, "KR", 2),
+        (Mode::Open, "ID", 2),
         (Mode::Tokens, "AC", 10),
         (Mode::Secure, "SE", 7),
     ] {
@@ -132,10 +133,9 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
     use Mode::{Open, Secure, Tokens};
-    use tribune_base::bug::{self, Bug};
+    use tribune_base::bug::Bug;
     use tribune_sim::plan::{Errand, Fault};
 
-    type Kind = fn(&Plan) -> bool;
     let restores: Kind = |it| it.has(|it| matches!(it, Fault::Restore { .. }));
     let damages: Kind = |it| it.has(|it| matches!(it, Fault::Damage { .. }));
     let leaves: Kind = |it| it.has(|it| matches!(it, Fault::Leave { .. }));
@@ -179,6 +179,41 @@ fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
             "SE-7",
         ),
     ];
+    assert_found(cases);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_planted_bug_of_identity_breaks_its_invariant() {
+    use tribune_base::bug::Bug;
+    use tribune_sim::plan::{Accident, Fault};
+
+    let mutes: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Mute { .. })));
+    let copies: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Copy { .. })));
+    let reuses: Kind =
+        |it| it.has(|it| matches!(it, Fault::Accident(Accident::ReuseAddress { .. })));
+    let rebuilds: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Rebuild { .. })));
+    for mode in Mode::ALL {
+        assert_found(&[
+            (Bug::I01, mode, mutes, "ID-3"),
+            (Bug::I02, mode, copies, "ID-1"),
+            (Bug::I04, mode, reuses, "ID-2"),
+            (Bug::I05, mode, rebuilds, "ID-4"),
+            (Bug::I06, mode, rebuilds, "KR-1"),
+        ]);
+    }
+}
+
+/// Selects plans.
+#[cfg(feature = "planted-bugs")]
+type Kind = fn(&Plan) -> bool;
+
+/// Checks that each bug breaks its invariant in a plan of its mode and kind.
+#[cfg(feature = "planted-bugs")]
+fn assert_found(cases: &[(tribune_base::bug::Bug, Mode, Kind, &str)]) {
+    use tribune_base::bug::{self, Bug};
+
     let is_missed = |&&(bug, mode, kind, id): &&(Bug, Mode, Kind, &str)| {
         let mut plans = (0..3_000).map(|it| Plan::in_mode(mode, it, None, None)).filter(kind);
         let breaks = |plan: &Plan| world::run(plan, false).violation.is_some_and(|it| it.id == id);

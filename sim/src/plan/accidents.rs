@@ -65,7 +65,13 @@ pub(super) fn draw(plan: &mut Plan) {
     }
     if let Some(rng) = &mut stream("mutes", 8) {
         let (target, length) = (draw_target(rng, servers), millis(rng, &[5_000, 20_000, 60_000]));
-        accidents.push((time(rng).min(time(rng)), Accident::Mute { target, length }));
+        // Among other faults, few leaders last until their pools have failed a member.
+        let is_last = rng.chance(1, 3) && !setup.is_gentle;
+        if is_last {
+            plan.heal_at = heal_at + Duration::from_secs(30);
+        }
+        let at = if is_last { heal_at + Duration::from_secs(5) } else { time(rng).min(time(rng)) };
+        accidents.push((at, Accident::Mute { target, length }));
     }
     if let Some(rng) = &mut stream("rebuilds", 10) {
         accidents.push((BEGIN, Accident::Rebuild { leaves_one: 1 < servers && rng.chance(1, 3) }));

@@ -35,16 +35,20 @@ fn of_a_server_and_its_copy_the_newer_process_stops_when_they_meet_later() {
         in_both_modes(3, |mut world| {
             world.run(secs(5));
             let [leader, original, _] = roles(&world);
-            world.set_cut_off(&original, true);
+            if is_restarted {
+                world.stop(&original);
+            } else {
+                world.pause(&original);
+            }
             let copy = world.start_copy(&original);
             world.run(secs(20));
             assert_votes_at_its_address(&world, &copy);
             assert_eq!(world.put(&leader, "/v1/kv/x", "1").0, 200);
             if is_restarted {
-                world.stop(&original);
                 world.start(&original);
+            } else {
+                world.resume(&original);
             }
-            world.set_cut_off(&original, false);
             world.run(secs(5));
             let (newer, older) = if is_restarted { (original, copy) } else { (copy, original) };
             assert!(world.agent(&newer).refusal().is_some());

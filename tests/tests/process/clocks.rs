@@ -16,7 +16,7 @@ fn prepare(name: &str, offset: &str, flags: &[&str]) -> Agent {
 }
 
 /// Sets the clock of an agent ahead by `offset` from its next start on.
-pub fn fake_clock(agent: &mut Agent, offset: &str) {
+pub(crate) fn fake_clock(agent: &mut Agent, offset: &str) {
     let folders = fs::read_dir("/usr/lib").unwrap().map(|it| it.unwrap().path());
     let library = folders.map(|it| it.join("faketime/libfaketimeMT.so.1")).find(|it| it.exists());
     let start = [

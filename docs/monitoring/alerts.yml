@@ -77,6 +77,16 @@ groups:
         for: 10m
         annotations:
           summary: "The agent at {{ $labels.subject }} cannot join."
+      - alert: TribuneCopyRefused
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="copy_refused"})
+        for: 1m
+        annotations:
+          summary: "A clone of {{ $labels.subject }} has tried to start."
+      - alert: TribuneGossipCutOff
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="gossip_cut_off"})
+        for: 1m
+        annotations:
+          summary: "The gossip of {{ $labels.subject }} does not reach the other servers."
       - alert: TribunePortClosed
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"port_closed|udp_blocked"})
         for: 2m
@@ -102,6 +112,11 @@ groups:
         for: 1m
         annotations:
           summary: "No server of the datacenter {{ $labels.subject }} answers."
+      - alert: TribuneReplicationPaused
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="replication_paused"})
+        for: 1m
+        annotations:
+          summary: "The datacenter {{ $labels.subject }} was rebuilt, so the replication from it is paused."
       - alert: TribuneOpenFiles
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="open_files"})
         for: 5m

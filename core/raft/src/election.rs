@@ -184,7 +184,7 @@ impl Node {
         self.on_log_shown(from, request_term, last_log);
         let term = self.hard_state.term;
         if self.leader() == Some(from) && term <= request_term {
-            self.on_leader_gone(from);
+            self.on_leader_gone(from, self.now);
         }
         let is_free = !self.is_bound_to_leader(request_term.next(), None);
         let granted = term <= request_term && is_free && self.is_up_to_date(last_log);

@@ -197,7 +197,12 @@ impl Node {
         match self.compare_term(&message) {
             Ordering::Greater => {
                 let leader = message.is_from_leader().then_some(from);
+                let is_deposed = self.is_leader() && self.transferring_to().is_none();
                 self.become_follower(message.term(), leader);
+                if is_deposed && leader.is_none() {
+                    // The candidate may still win, unless the other voters follow this server.
+                    self.on_leader_gone(self.id, self.now + self.config.probe_timeout);
+                }
             }
             Ordering::Less => return self.reject_stale(from, &message),
             Ordering::Equal => {}

@@ -12,8 +12,8 @@
 //! A result may be wrong, so it never shortens [the promise](crate#the-lease). Each voter probes for
 //! itself, so a leader is replaced early only if a majority cannot reach it.
 //!
-//! A leader that has lost its quorum asks for pre-votes at once. Its followers take that like a refused probe: its last
-//! heartbeats may have waited in the network, and would bind them for another election timeout.
+//! A leader that has stepped down without a successor asks for pre-votes. Its followers take that like a refused probe:
+//! its last heartbeats may have waited in the network, and would bind them for another election timeout.
 
 use tribune_base::bug;
 use tribune_base::id::ServerId;
@@ -72,10 +72,10 @@ impl Node {
         self.unreachable_leader()
     }
 
-    /// The leader of the current term, which may be this server, has stepped down.
-    pub(crate) fn on_leader_gone(&mut self, leader: ServerId) {
+    /// The leader of the current term, which may be this server, has stepped down. An election is due from `since`.
+    pub(crate) fn on_leader_gone(&mut self, leader: ServerId, since: Instant) {
         if self.config.probe_delay.is_some() && self.unreachable_leader().is_none() {
-            self.probing = Probing::Unreachable { leader, since: self.now };
+            self.probing = Probing::Unreachable { leader, since };
             self.shorten_election_timer();
         }
     }

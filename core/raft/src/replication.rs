@@ -269,7 +269,7 @@ impl Node {
         if self.quorum_deadline(leader) <= self.now {
             // Another server may lead already.
             self.become_follower(self.hard_state.term, None);
-            return self.on_leader_gone(self.id);
+            return self.on_leader_gone(self.id, self.now);
         }
         self.abandon_expired_transfer();
         self.transfer_if_disk_stalls();

@@ -65,6 +65,28 @@ fn the_format_rises_after_the_upgrade_of_the_last_server(mode: Mode) {
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn a_replica_of_any_release_gets_format_3_after_the_upgrade_of_its_last_server() {
+    const THIRD: &str = "the data has format 3 from now on";
+    let source = start_ready("s1", binary(), &["-server", "-bootstrap", "-datacenter=dc2"]);
+    under_load(&mut start_old(Mode::Open), |servers, loads| {
+        for server in &mut *servers {
+            server.add_argument(format!("-retry-join-wan={}", source.wan));
+            server.add_argument(r#"-hcl=kv_replication { source_datacenter = "dc2", prefixes = ["copy/"] }"#);
+            replace(server, &old_binary().unwrap(), loads);
+        }
+        for n in 0..servers.len() {
+            assert!(!servers.iter().any(|it| it.log().contains(THIRD)), "after {n} servers");
+            replace(&mut servers[n], binary(), loads);
+            let key = format!("/v1/kv/copy/{n}");
+            source.put(&key, "");
+            eventually("the key is copied", || servers[n].get(&key).status == 200);
+        }
+        servers.iter().for_each(|it| it.expect_log(THIRD));
+    });
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn the_old_build_refuses_a_directory_of_format_2_and_restores_its_backup() {
     let old = old_binary().unwrap();
     for settings in ["raft_snapshot_threshold = 9999", FREQUENT_SNAPSHOTS] {
@@ -117,7 +139,7 @@ fn writes_pass_between_datacenters_of_any_release_and_format() {
             }
         }
     }
-    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["2", "2"], ["1", "1"]]);
+    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["3", "2"], ["1", "1"]]);
 }
 
 fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
@@ -134,7 +156,7 @@ fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
         }
         for server in &*servers {
             server.expect_log(RAISED);
-            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["2", "2"]; 2]);
+            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["3", "2"]; 2]);
         }
         servers[0].add_argument(CAP);
         replace(&mut servers[0], binary(), loads);

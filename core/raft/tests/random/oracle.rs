@@ -30,6 +30,10 @@ impl Oracle {
     /// Checks election safety and leader completeness.
     pub(crate) fn on_leader(&mut self, now: Instant, id: ServerId, node: &Node, log: &Restored) {
         self.elected.insert(node.term(), now);
+        // With fast failover, it starts the next election when it has stepped down.
+        if node.config().probe_delay.is_some() {
+            self.on_timeout_now(id);
+        }
         let other = self.leaders.insert(node.term(), id);
         assert!(other.is_none_or(|it| it == id), "two leaders in term {}", node.term());
         let start = log.snapshot.as_ref().map_or(0, |it| it.last.index.0);
@@ -86,7 +90,7 @@ impl Oracle {
         self.waits_since.insert(id, now);
     }
 
-    /// `id` may start an election at once: the leader has requested it or is unreachable, or `id` has restarted.
+    /// `id` may start an election at once: the leader has requested it, has stepped down or is unreachable.
     pub(crate) fn on_timeout_now(&mut self, id: ServerId) {
         self.waits_since.remove(&id);
     }

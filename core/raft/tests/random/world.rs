@@ -363,7 +363,10 @@ impl World {
         match event {
             Event::Deliver { from, bytes } => {
                 let message = cbor::decode::<Message>(&bytes).unwrap();
-                if matches!(message, Message::TimeoutNow { .. }) {
+                let has_stepped_down = node.config().probe_delay.is_some()
+                    && node.leader() == Some(from)
+                    && matches!(message, Message::RequestPreVote { term, .. } if node.term() <= term);
+                if has_stepped_down || matches!(message, Message::TimeoutNow { .. }) {
                     self.oracle.on_timeout_now(id);
                 } else if message.is_from_leader() && node.term() <= message.term() {
                     self.oracle.on_leader_or_vote(now, id);

@@ -29,15 +29,20 @@ impl Access {
         });
     }
 
-    /// The number of keys and global rows in the secondary datacenter that only their source may delete.
+    /// The number of keys and global rows in the secondary datacenter that the primary has had last.
     pub(in crate::world) fn replicated_rows(&self) -> usize {
         if !self.has_secondary() {
             return 0;
         }
-        let state = self.newest(1);
+        let [source, state] = [0, 1].map(|it| self.newest(it));
         let global = state.all().acl_rows().filter(|it| it.is_global());
         let lasting = global.filter(|it| it.token().is_none_or(|it| it.expires.is_none()));
-        lasting.count() + self.setup.replicated_prefix.map_or(0, |it| keys(state, it).len())
+        let rows = lasting.filter(|row| source.all().acl_rows().any(|it| it.key() == row.key()));
+        let copies = |prefix| {
+            let originals = keys(source, prefix);
+            keys(state, prefix).iter().filter(|it| originals.contains(it)).count()
+        };
+        rows.count() + self.setup.replicated_prefix.map_or(0, copies)
     }
 
     /// Describes how the keys below the prefix differ between the datacenters, if they do.

@@ -50,6 +50,7 @@ impl World {
         let now = self.hosts[n].shell.now;
         let has_jumped = Some(since) <= self.hosts[n].jumped;
         let has_had_quorum = self.healed.contains(&n)
+            && self.servers().iter().any(|it| it.agent().is_some())
             && !self.has_lost_name(n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
         let holds = began + WRITE_MAX <= now && !has_had_quorum || has_jumped;

@@ -35,7 +35,10 @@ impl World {
             let interval = Duration::from_secs(if moves { 3_600 } else { 30 });
             return self.begin_joiner(n, PoolKind::Lan, interval);
         }
-        if moves || self.plan.has(Fault::replaces_members) {
+        // Of two servers that have taken other addresses, neither may have that of the other in its log.
+        let rotates =
+            self.plan.quorum_only && self.plan.has(|it| matches!(it, Fault::Rotate { .. }));
+        if moves || rotates || self.plan.has(Fault::replaces_members) {
             self.begin_joiner(n, PoolKind::Lan, SERVER_INTERVAL);
         }
         if self.plan.setup.secondary != 0 {

@@ -178,8 +178,8 @@ fn deliveries() -> impl Iterator<Item = (&'static str, Delivery)> {
     [("updates", Delivery::Updates(updates))].into_iter().chain(others)
 }
 
-fn calls() -> impl Iterator<Item = (&'static str, Call)> {
-    let request = OwnedRequest {
+fn request() -> OwnedRequest {
+    OwnedRequest {
         method: Method::Get,
         path: "/v1/kv/a".into(),
         query: "consistent".into(),
@@ -187,7 +187,11 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         body: Bytes::from_static(b"body"),
         query_source: QuerySource { agent: "c1".into(), ip: Some([10, 0, 0, 9].into()) },
         remote: None,
-    };
+    }
+}
+
+fn calls() -> impl Iterator<Item = (&'static str, Call)> {
+    let request = request();
     let mark = Mark { lane: Uuid(5), number: 6, is_inquiry: false };
     let tracking = decode(&encode(&(mark, Uuid(7)))).expect("a mark and a seed");
     let tracked = Request::Tracked(Box::new((request.clone(), tracking)));

@@ -19,7 +19,7 @@ fn main() {
     scope(|scope| {
         for change in ["disk", "name", "address", "log"] {
             scope.spawn(move || {
-                report(&format!("a vote for a server with a new {change}"), replace(change))
+                report(&format!("a vote for a server with a new {change}"), replace(change));
             });
         }
     });

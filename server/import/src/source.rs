@@ -208,7 +208,7 @@ impl<'a> Source<'a> {
                 }
             }
             System::Etcd(_) => {
-                lineage.revision = self.version(Part::Kv)?.and_then(|it| it.parse().ok())
+                lineage.revision = self.version(Part::Kv)?.and_then(|it| it.parse().ok());
             }
             System::Snapshot(..) | System::ZooKeeper(..) => {}
         }

@@ -17,7 +17,7 @@ use super::{fill, start_secondary};
 fn no_request_fails_after_a_network_gap() {
     let network = Network::create(4);
     let all = Datacenter::start_at(Mode::Secure, &network.places, |it| {
-        it.add_argument("-hcl=performance { raft_multiplier = 8 }")
+        it.add_argument("-hcl=performance { raft_multiplier = 8 }");
     });
     fill(&all);
     let leader = &all.servers[all.leader()];

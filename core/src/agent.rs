@@ -245,6 +245,7 @@ impl Agent {
         if !self.copies.may_act() {
             return cx.handle_call_timeout();
         }
+        self.copies.handle_timeout(now, local);
         if let Some(server) = server {
             server.handle_raft_timeout(cx);
         }
@@ -282,7 +283,13 @@ impl Agent {
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
         let pools = pools.min(self.claims.poll_timeout());
-        self.cx.poll_timeout().min(self.local.poll_timeout()).min(pools).min(leave).min(role)
+        self.cx
+            .poll_timeout()
+            .min(self.local.poll_timeout())
+            .min(pools)
+            .min(leave)
+            .min(self.copies.poll_timeout())
+            .min(role)
     }
 
     /// The next output. `None`: the caller can wait for the next input.
@@ -410,11 +417,9 @@ impl Agent {
                     .call(cx, id, call, &caller, |cx, it| facts(cx, membership, server, it));
             }
             Call::Reload(reload) => return local.reload(cx, id, *reload),
-            Call::Join { pool: PoolKind::Lan, addrs } => {
-                return self.home.join(cx, membership, id, addrs);
-            }
-            Call::Join { pool, addrs } | Call::Rejoin { pool, addrs } => {
-                return membership.join(cx, pool, id, addrs);
+            Call::Join { pool, addrs } => return self.join(id, pool, addrs, None),
+            Call::Rejoin { source, pool, addrs } => {
+                return self.join(id, pool, addrs, Some(source));
             }
             Call::Events(list) => return events.list(cx, id, list),
             Call::Forward { forward, wait } => return self.forward(id, forward, wait),

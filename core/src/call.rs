@@ -51,15 +51,17 @@ pub enum Call {
     AcquireIgnoresWait(bool),
     /// Apply the services and checks of a new configuration.
     Reload(Box<tribune_local::Reload>),
-    /// Join the members of a pool at addresses that the configuration or an operator names.
+    /// Join the members of a pool at these addresses.
     Join {
         /// The pool.
         pool: PoolKind,
         /// The addresses.
         addrs: Vec<SocketAddr>,
     },
-    /// Like [`Join`](Self::Join), at addresses that the agent only remembers. This never changes its cluster.
+    /// Like [`Join`](Self::Join), but not on an operator's request. That limits when the agent changes its cluster.
     Rejoin {
+        /// Where the addresses come from.
+        source: crate::membership::join::Source,
         /// The pool.
         pool: PoolKind,
         /// The addresses.

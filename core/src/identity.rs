@@ -9,6 +9,7 @@
 //! [`DIRECTORY`], and expects these files among the [restored ones](crate::Restored::files).
 
 pub(crate) mod copies;
+mod files;
 pub(crate) mod home;
 
 use std::net::SocketAddr;

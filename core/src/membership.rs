@@ -193,19 +193,19 @@ impl Membership {
         self.told.keys().copied()
     }
 
-    /// Whether one of them has never answered, and belongs to no live member.
-    pub(crate) fn misses_told_address(&self) -> bool {
-        let is_known = |addr| {
-            self.lan.members().any(|it| it.status == Status::Alive && Self::listens_at(it, addr))
-        };
-        self.told.iter().any(|(addr, has_answered)| !has_answered && !is_known(*addr))
+    /// One of them that has never answered, and belongs to no live member.
+    pub(crate) fn silent_told_address(&self) -> Option<SocketAddr> {
+        let is_known =
+            |addr| self.lan.members().any(|it| it.status == Status::Alive && it.listens_at(addr));
+        self.told
+            .iter()
+            .find(|(addr, has_answered)| !**has_answered && !is_known(**addr))
+            .map(|it| *it.0)
     }
 
-    /// Whether a member can be joined at an address. A server can at two ports.
-    pub(crate) fn listens_at(member: &Member, addr: SocketAddr) -> bool {
-        member.addr.ip() == addr.ip()
-            && (member.addr == addr
-                || ServerTags::of(member).is_some_and(|it| it.port == addr.port()))
+    /// Sets the addresses in the configuration, at which this agent expects its cluster.
+    pub(crate) fn set_join_addresses(&mut self, addrs: &[SocketAddr]) {
+        self.lan.set_join_addresses(addrs);
     }
 
     /// Joins the members of a pool at some addresses for a client.

@@ -199,6 +199,7 @@ fn each_planted_bug_of_identity_breaks_its_invariant() {
             (Bug::I01, mode, mutes, "ID-3"),
             (Bug::I02, mode, copies, "ID-1"),
             (Bug::I04, mode, reuses, "ID-2"),
+            (Bug::I08, mode, reuses, "ID-2"),
             (Bug::I05, mode, rebuilds, "ID-4"),
             (Bug::I06, mode, rebuilds, "KR-1"),
         ]);

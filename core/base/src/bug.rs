@@ -348,6 +348,7 @@ catalogue! {
     I05 "new servers begin a cluster although they know a server with a log" Planted;
     I06 "a replicator follows a source that was rebuilt without its data" Planted;
     I07 "an expired certificate does not help its node to join again" Planted;
+    I08 "a new member accepts any cluster that contacts its address" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

@@ -30,6 +30,8 @@ pub(crate) enum Purpose {
     Ping { seq: u64, slot: Slot },
     /// To find out whether the holder of a name or an id still answers.
     Ask(Dispute),
+    /// To find out whether the cluster at this address expects this member.
+    Expects { addr: SocketAddr },
 }
 
 impl Pool {
@@ -88,6 +90,13 @@ impl Pool {
         if let Some(claim) = request.sender()
             && let Some(sender) = claim.identity()
         {
+            let is_placed = self.refuse_misplaced(&sender).is_none();
+            if is_placed && self.is_approached(addr, sender.tags.origin()) && self.asks_first(addr)
+            {
+                let pool =
+                    format!("{} at the addresses in its retry_join", self.config.pool).into();
+                return Ok(StreamMessage::Refused(Refusal::Pool { name: self.name.clone(), pool }));
+            }
             match self.judge(claim, &sender, Source::Claimant(is_preferred)) {
                 Verdict::Granted | Verdict::Waits(None) => {}
                 Verdict::Waits(Some(reason)) => return Ok(StreamMessage::Refused(reason)),
@@ -108,6 +117,9 @@ impl Pool {
             StreamMessage::Ping { seq, target, .. } if *target == *self.name => {
                 Ok(StreamMessage::Ack { seq, me: None })
             }
+            StreamMessage::Expects { addrs, me } => {
+                Ok(StreamMessage::ExpectsResponse(self.expects(&addrs, me.as_ref())))
+            }
             StreamMessage::Sync(sync) => Ok(self.on_sync(&sync)),
             StreamMessage::Push { entries, events } => {
                 self.on_push(&entries, &events);
@@ -118,6 +130,7 @@ impl Pool {
             | StreamMessage::SyncResponse(_)
             | StreamMessage::PushResponse
             | StreamMessage::Foreign(_)
+            | StreamMessage::ExpectsResponse(_)
             | StreamMessage::Refused(_) => Err(Malformed { at: None }),
         }
     }
@@ -161,7 +174,10 @@ impl Pool {
                 let result = response.and_then(|it| self.on_sync_response(addr, it, false));
                 self.counters.malformed += u64::from(result == Err(JoinError::Malformed));
             }
-            Purpose::Push => {}
+            Purpose::Expects { addr } if response == Ok(StreamMessage::ExpectsResponse(true)) => {
+                self.compare_with(addr);
+            }
+            Purpose::Push | Purpose::Expects { .. } => {}
             Purpose::Ask(dispute) => self.on_holder_asked(dispute, response.as_ref().ok()),
             Purpose::Ping { seq, slot } => {
                 if let Ok(StreamMessage::Foreign(other)) = &response {

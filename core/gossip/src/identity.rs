@@ -20,7 +20,7 @@
 //!
 //! Two clusters may share the name and the key of a pool, and take over each other's addresses. Members whose
 //! [`ORIGIN_TAG`] differs accept nothing from each other. One without that tag is new or of an earlier release, and
-//! fits any cluster.
+//! fits any cluster. `newcomer.rs` says which one may take it in.
 //!
 //! # Limits
 //!

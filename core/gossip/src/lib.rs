@@ -63,6 +63,7 @@ mod leave;
 mod member;
 mod member_table;
 pub mod message;
+mod newcomer;
 mod order;
 mod output;
 mod pool;

@@ -23,6 +23,7 @@ use crate::leave::Leaving;
 use crate::member::{Identity, Member, Record, State, Tags};
 use crate::member_table::{MemberTable, Slot};
 use crate::message::Message;
+use crate::newcomer::JoinAddresses;
 use crate::order::Order;
 use crate::output::{Change, Counters, ExchangeId, MemberEvent, Output, Refusal};
 use crate::probe::{Probe, Relay};
@@ -65,6 +66,7 @@ pub struct Pool {
     pub(crate) peer_coordinates: BTreeMap<Slot, PeerCoordinate>,
     pub(crate) counters: Counters,
     pub(crate) identities: Identities,
+    pub(crate) join_addresses: Option<JoinAddresses>,
 
     pub(crate) rng: Rng,
     /// Orders intents to stay or to leave.
@@ -134,6 +136,7 @@ impl Pool {
             exchange_serial: 0,
             last_compared: None,
             identities: Identities::default(),
+            join_addresses: None,
             vivaldi: Vivaldi::default(),
             peer_coordinates: BTreeMap::new(),
             clock: Clock::default(),
@@ -168,10 +171,10 @@ impl Pool {
             return self.counters.other_pools += 1;
         }
         // A member with a new disk learns of the cluster that still expects its predecessor.
-        if cluster.is_some()
-            && self.identities.cluster.is_none()
-            && self.members.iter().all(|(_, it)| it.member.addr != from)
-        {
+        if self.is_approached(from, cluster) {
+            if self.asks_first(from) {
+                return self.counters.other_pools += 1;
+            }
             self.compare_with(from);
         }
         let mut valid = Vec::new();

@@ -2,6 +2,9 @@
 //!
 //! They have the header of a packet, followed by one message. The caller limits their length.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::cbor;
@@ -59,6 +62,16 @@ pub(crate) enum StreamMessage {
     /// The same, because the sender of this response belongs to another cluster.
     #[n(8)]
     Foreign(#[n(0)] Alive),
+    /// Asks whether the recipient's cluster has servers at these addresses, or this member: see `newcomer`.
+    #[n(9)]
+    Expects {
+        #[n(0)]
+        addrs: BTreeSet<SocketAddr>,
+        #[n(1)]
+        me: Option<Alive>,
+    },
+    #[n(10)]
+    ExpectsResponse(#[n(0)] bool),
 }
 
 /// Digests of the members that the sender of a push/pull knows.
@@ -144,7 +157,9 @@ impl StreamMessage {
             | Self::Ack { .. }
             | Self::PushResponse
             | Self::Refused(_)
-            | Self::Foreign(_) => {}
+            | Self::Foreign(_)
+            | Self::Expects { .. }
+            | Self::ExpectsResponse(_) => {}
         }
         self
     }
@@ -167,7 +182,9 @@ impl StreamMessage {
             | Self::Push { .. }
             | Self::PushResponse
             | Self::Refused(_)
-            | Self::Foreign(_) => None,
+            | Self::Foreign(_)
+            | Self::Expects { .. }
+            | Self::ExpectsResponse(_) => None,
         }
     }
 }

@@ -1,11 +1,16 @@
 //! The agent while it asks whether it is a copy, and its part in [`identity`](crate::identity).
 
+use std::net::SocketAddr;
+
 use tribune_api::diagnosis::Finding;
 use tribune_base::id::ClusterId;
 use tribune_gossip::Sighting;
 
 use super::Agent;
 use crate::input::Input;
+use crate::membership::join::Source;
+use crate::pending::RequestId;
+use crate::pool_kind::PoolKind;
 use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{Call, Origins};
 
@@ -28,6 +33,12 @@ impl Agent {
         self.cx.directory.origins()
     }
 
+    /// Says that the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
+    /// this agent in.
+    pub fn await_join_addresses(&mut self) {
+        self.membership.set_join_addresses(&[]);
+    }
+
     /// Whether the agent handles its inputs. At a new address, it first asks whether it still runs at the former one.
     pub const fn is_acting(&self) -> bool {
         self.copies.may_act()
@@ -36,6 +47,24 @@ impl Agent {
     /// Why the agent has [stopped](crate::Output::Stop), if it is a copy of another one. The text has the remedy.
     pub fn refusal(&self) -> Option<&str> {
         self.copies.refusal()
+    }
+
+    /// Joins addresses from this source, or else those of an operator.
+    pub(super) fn join(
+        &mut self,
+        id: RequestId,
+        pool: PoolKind,
+        addrs: Vec<SocketAddr>,
+        source: Option<Source>,
+    ) {
+        let Self { cx, membership, home, .. } = self;
+        if pool == PoolKind::Wan || source == Some(Source::Stored) {
+            return membership.join(cx, pool, id, addrs);
+        }
+        if source.is_some() {
+            membership.set_join_addresses(&addrs);
+        }
+        home.join(cx, membership, id, addrs, source.is_none());
     }
 
     /// Whether an input has to wait.

@@ -37,6 +37,8 @@ pub(crate) struct Copies {
     asking: BTreeSet<SocketAddr>,
     /// The last copy that it has met, and when.
     met: Option<(Finding, Instant)>,
+    /// When the last writes of that copy have reached the catalog.
+    compare_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -63,7 +65,15 @@ impl Copies {
     pub(crate) fn new(cx: &mut Cx, nonce: u64, former: Option<SocketAddr>) -> Self {
         let (standing, has_run, asking) =
             (Standing::Acting(cx.now()), former.is_some(), BTreeSet::new());
-        let mut this = Self { nonce, standing, has_run, has_joined: false, asking, met: None };
+        let mut this = Self {
+            nonce,
+            standing,
+            has_run,
+            has_joined: false,
+            asking,
+            met: None,
+            compare_at: None,
+        };
         let is_own = |it: &SocketAddr| {
             *it == cx.config().lan_address() || it.to_string() == cx.config().rpc_address()
         };
@@ -174,6 +184,7 @@ impl Copies {
         }
         if other.age <= own.age {
             self.report(cx, [&own, other]);
+            self.compare_at = Some(cx.now() + ANSWER_MAX * 2);
             return local.compare_with_server(cx.now());
         }
         if !is_simultaneous {
@@ -198,6 +209,16 @@ impl Copies {
             cx.event(Event::Found(Box::new(finding.clone())));
         }
         self.met = Some((finding, cx.now()));
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant, local: &mut LocalSync) {
+        if self.compare_at.take_if(|it| *it <= now).is_some() {
+            local.compare_with_server(now);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.compare_at.unwrap_or(Instant::NEVER)
     }
 
     pub(crate) fn finding(&self, now: Instant) -> Option<Finding> {

@@ -8,10 +8,12 @@
 //! 2. No server of its own cluster answers.
 //! 3. None of its own servers is merely down at such an address, or the other cluster was restored from a backup. That
 //!    server may have the last copy of the data.
+//! 4. None is merely down at any address, if the two clusters have run side by side. That is no rebuild, but an outage.
+//!
+//! An operator's join needs only the first two. A restart with other addresses needs only the first.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::str::FromStr;
 
 use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
 use tribune_api::error::Error;
@@ -21,6 +23,7 @@ use tribune_gossip::{Identity, Member, Status, Tags};
 use tribune_local::PersistedFile;
 
 use super::DIRECTORY;
+use super::files::Files;
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::local::LocalSync;
@@ -33,7 +36,7 @@ use crate::pool_kind::PoolKind;
 #[derive(Debug, Default)]
 pub(crate) struct Home {
     /// The content of a client agent's files.
-    stored: (Option<ClusterId>, Option<SocketAddr>),
+    stored: Files,
     /// The members of other clusters by their addresses, and when each has last spoken.
     strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
     /// The joins of a client agent that may change its cluster.
@@ -47,6 +50,7 @@ pub(crate) struct Home {
 #[derive(Debug)]
 struct Join {
     told: Vec<SocketAddr>,
+    by_operator: bool,
     began: Instant,
     /// While the agent asks its own servers: the tags of a server of the other cluster, and the result so far.
     offer: Option<(Tags, Result<(), Error>)>,
@@ -56,15 +60,15 @@ impl Home {
     /// Takes its files from those of the data directory.
     pub(crate) fn new(cx: &mut Cx, files: &mut Vec<PersistedFile>) -> Self {
         let own: Vec<_> = files.extract_if(.., |it| it.name.starts_with(DIRECTORY)).collect();
-        let stored = (read(cx, &own, CLUSTER_FILE), read(cx, &own, ADDRESS_FILE));
-        cx.origin = stored.0.filter(|_| !cx.config().server);
+        let stored = Files::read(cx, &own);
+        cx.origin = stored.cluster.filter(|_| !cx.config().server);
         cx.directory.set_origin(cx.origin);
         Self { stored, ..Self::default() }
     }
 
     /// Where this client agent has listened before.
     pub(crate) const fn stored_address(&self) -> Option<SocketAddr> {
-        self.stored.1
+        self.stored.address
     }
 
     /// The servers of a client agent have changed. It has no cluster while all of them are of an earlier release.
@@ -91,16 +95,21 @@ impl Home {
             cx.directory.set_origin(origin);
             membership.set_tags(cx.now(), &cx.tags());
         }
-        let address = cx.config().lan_address();
-        if std::mem::replace(&mut self.stored, (origin, Some(address))) != self.stored {
-            let files = [
-                (CLUSTER_FILE, origin.map(|it| it.to_string())),
-                (ADDRESS_FILE, Some(address.to_string())),
-            ];
-            local.save(
-                cx.now(),
-                files.map(|(path, text)| (path, text.map(|it| (it + "\n").into()))).into(),
-            );
+        let both = |it: &Member| Some([it.addr, (it.addr.ip(), ServerTags::of(it)?.port).into()]);
+        let servers = own_servers(cx, membership).filter_map(both).flatten().collect();
+        let (address, rival) =
+            (Some(cx.config().lan_address()), self.stored.rival.filter(|it| Some(*it) != origin));
+        self.store(
+            cx,
+            local,
+            Files { cluster: origin, address, servers, rival, told: self.stored.told.clone() },
+        );
+    }
+
+    fn store(&mut self, cx: &Cx, local: &mut LocalSync, files: Files) {
+        if files != self.stored {
+            local.save(cx.now(), files.changes(&self.stored));
+            self.stored = files;
         }
     }
 
@@ -111,10 +120,12 @@ impl Home {
         membership: &mut Membership,
         id: RequestId,
         told: Vec<SocketAddr>,
+        by_operator: bool,
     ) {
         if !cx.config().server {
             self.joined_at = cx.now();
-            self.joins.insert(id, Join { told: told.clone(), began: cx.now(), offer: None });
+            self.joins
+                .insert(id, Join { told: told.clone(), by_operator, began: cx.now(), offer: None });
         }
         membership.set_told(&told);
         membership.join(cx, PoolKind::Lan, id, told);
@@ -128,24 +139,76 @@ impl Home {
         id: RequestId,
         outcome: JoinOutcome,
     ) {
-        let result = match self.joins.remove(&id) {
-            Some(Join { told, offer: Some((tags, result)), .. }) => {
-                if tags.origin() == cx.origin || is_lost(cx, membership, (&told, &tags), &outcome) {
-                    self.change_to(cx, membership, local, &tags);
-                    return membership.join(cx, PoolKind::Lan, id, told);
-                }
-                result
+        let Some(mut join) = self.joins.remove(&id) else { return finish(cx, id, outcome.result) };
+        if let Some((tags, result)) = join.offer.take() {
+            let answers =
+                own_servers(cx, membership).any(|it| has_answered(membership, it, &outcome));
+            if tags.origin() == cx.origin
+                || !answers && !self.awaits(cx, membership, (&join, &tags), &outcome)
+            {
+                self.change_to(cx, membership, local, &tags);
+                self.store_told(cx, local, &join);
+                return membership.join(cx, PoolKind::Lan, id, join.told);
             }
-            Some(join) if let Some(tags) = self.offer(&join) => {
-                self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
-                let own = own_servers(cx, membership).map(|it| it.addr).collect();
-                return membership.join(cx, PoolKind::Lan, id, own);
+            if answers && !join.by_operator {
+                self.store(cx, local, Files { rival: tags.origin(), ..self.stored.clone() });
             }
-            Some(_) | None => outcome.result,
-        };
-        if id != OWN_JOIN {
-            cx.finish(id, result);
+            finish(cx, id, result);
+        } else if let Some(tags) = self.offer(&join) {
+            let known = own_servers(cx, membership).map(|it| it.addr);
+            let own = known.chain(self.remembered(cx, membership, &join)).collect();
+            self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
+            membership.join(cx, PoolKind::Lan, id, own);
+        } else {
+            if outcome.result.is_ok() {
+                self.store_told(cx, local, &join);
+            }
+            finish(cx, id, outcome.result);
         }
+    }
+
+    fn store_told(&mut self, cx: &Cx, local: &mut LocalSync, join: &Join) {
+        if !join.by_operator {
+            self.store(
+                cx,
+                local,
+                Files { told: join.told.iter().copied().collect(), ..self.stored.clone() },
+            );
+        }
+    }
+
+    /// The servers from before a restart, unless the pool has newer ones or the agent has got other addresses.
+    fn remembered(
+        &self,
+        cx: &Cx,
+        membership: &Membership,
+        join: &Join,
+    ) -> impl Iterator<Item = SocketAddr> {
+        let is_valid = own_servers(cx, membership).next().is_none()
+            && join.told.iter().any(|it| self.stored.told.contains(it));
+        self.stored.servers.iter().copied().filter(move |_| is_valid)
+    }
+
+    /// Whether the third or the fourth condition fails, after a join of the agent's own servers.
+    fn awaits(
+        &self,
+        cx: &Cx,
+        membership: &Membership,
+        (join, offer): (&Join, &Tags),
+        asked: &JoinOutcome,
+    ) -> bool {
+        let is_told = |silent: &SocketAddr| {
+            let server = own_servers(cx, membership).find(|it| it.addr == *silent);
+            join.told
+                .iter()
+                .any(|it| it == silent || server.is_some_and(|server| server.listens_at(*it)))
+        };
+        let is_rival = offer.origin() == self.stored.rival;
+        !join.by_operator
+            && asked
+                .silent
+                .iter()
+                .any(|it| is_rival || is_told(it) && !offer.contains_key(RESTORE_TAG))
     }
 
     /// The tags of a server of another cluster that meets the first condition.
@@ -172,7 +235,7 @@ impl Home {
         let Some(old) = cx.origin.filter(|it| Some(*it) != tags.origin()) else { return };
         let node = &cx.config().name;
         let problem = format!(
-            "{node} has changed from cluster {old}, whose servers no longer answer, to {}. That one answers at the \
+            "{node} has changed from cluster {old} to {}. That one answers at the \
              addresses that {node} is told to join.",
             describe(tags)
         );
@@ -209,7 +272,7 @@ impl Home {
             && self.joins.is_empty()
             && self.joined_at + JOIN_PAUSE <= now
         {
-            self.join(cx, membership, OWN_JOIN, membership.told().collect());
+            self.join(cx, membership, OWN_JOIN, membership.told().collect(), false);
         }
     }
 
@@ -243,23 +306,17 @@ impl Home {
     }
 }
 
-/// Whether the second and the third condition hold, after a join of the agent's own servers.
-fn is_lost(
-    cx: &Cx,
-    membership: &Membership,
-    (told, offer): (&[SocketAddr], &Tags),
-    asked: &JoinOutcome,
-) -> bool {
-    own_servers(cx, membership).all(|server| {
-        let is_successor = |it: &Member| {
-            it.addr == server.addr && it.id != server.id && it.status == Status::Alive
-        };
-        let answers =
-            asked.joined.contains(&server.addr) && !membership.lan().members().any(is_successor);
-        let is_awaited = asked.silent.contains(&server.addr)
-            && told.iter().any(|it| Membership::listens_at(server, *it));
-        !answers && (!is_awaited || offer.contains_key(RESTORE_TAG))
-    })
+/// Whether a server has itself answered a join.
+fn has_answered(membership: &Membership, server: &Member, asked: &JoinOutcome) -> bool {
+    let is_successor =
+        |it: &Member| it.addr == server.addr && it.id != server.id && it.status == Status::Alive;
+    asked.joined.contains(&server.addr) && !membership.lan().members().any(is_successor)
+}
+
+fn finish(cx: &mut Cx, id: RequestId, result: Result<(), Error>) {
+    if id != OWN_JOIN {
+        cx.finish(id, result);
+    }
 }
 
 fn own_servers<'a>(cx: &'a Cx, membership: &'a Membership) -> impl Iterator<Item = &'a Member> {
@@ -278,28 +335,8 @@ fn describe(tags: &Tags) -> String {
     format!("cluster {}{age}", tags.origin().unwrap_or_default())
 }
 
-/// The value in a file. A damaged one is reported, and written again after the next join.
-fn read<T: FromStr>(cx: &mut Cx, files: &[PersistedFile], path: &str) -> Option<T> {
-    let text = String::from_utf8_lossy(&files.iter().find(|it| it.name == path)?.bytes);
-    let value = text.trim_start_matches('\u{feff}').trim().parse().ok();
-    if value.is_none() {
-        let problem = format!("The file {path} in the data directory is damaged, and is ignored.");
-        let advice = "The agent writes it again when it has joined its servers.";
-        cx.event(Event::Found(Box::new(Severity::Notice.finding(
-            "file_damaged",
-            path,
-            problem,
-            advice,
-        ))));
-    }
-    value
-}
-
 const STRANGER_ADVICE: &str = "If that agent only has the address of a failed member, remove the member with `tribune \
     force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it.";
-
-const CLUSTER_FILE: &str = "identity/cluster";
-const ADDRESS_FILE: &str = "identity/address";
 
 /// The id of a join without a client. Neither the shell nor a repeated write uses it.
 const OWN_JOIN: RequestId = RequestId(u64::MAX);

@@ -181,10 +181,7 @@ impl Joiner {
 impl Source {
     /// The call that joins addresses from this source.
     pub const fn call(self, pool: PoolKind, addrs: Vec<SocketAddr>) -> Call {
-        match self {
-            Self::Stored => Call::Rejoin { pool, addrs },
-            Self::All | Self::Names => Call::Join { pool, addrs },
-        }
+        Call::Rejoin { source: self, pool, addrs }
     }
 }
 

@@ -219,6 +219,10 @@ impl Gossip {
         self.pool.set_servers(servers);
     }
 
+    pub(super) fn set_join_addresses(&mut self, addrs: &[SocketAddr]) {
+        self.pool.set_join_addresses(addrs);
+    }
+
     pub(super) fn poll_sighting(&mut self) -> Option<Sighting> {
         self.pool.poll_sighting()
     }

@@ -140,16 +140,22 @@ impl Bootstrap {
         if consensus.cluster().is_some() || bug!(I05) {
             return;
         }
-        self.is_listening =
-            now < *self.began.get_or_insert(now) + NEWS_MAX && membership.misses_told_address();
+        let silent = membership.silent_told_address();
+        self.is_listening = now < *self.began.get_or_insert(now) + NEWS_MAX && silent.is_some();
+        let since = |name: &str| before.get(name).and_then(|it| it.1).unwrap_or(now);
         let servers =
             membership.lan().members().filter_map(|it| Some((it, ServerTags::of(it)?.fresh)));
         let (new, old): (Vec<_>, Vec<_>) =
             servers.filter(|it| it.0.status != Status::Left).partition(|it| it.1);
+        // A client agent that has restarted shows that there was a cluster, but not who its servers were.
+        if let Some(name) = silent.filter(|_| old.is_empty()).map(|it| format!("at {it}"))
+            && membership.lan().members().any(|it| it.tags.origin().is_some())
+        {
+            self.elders.insert(name.as_str().into(), (ServerId(0), Some(since(&name))));
+        }
         for (server, _) in old {
             if !new.iter().any(|it| it.0.addr == server.addr && it.0.status == Status::Alive) {
-                let since = before.get(&server.name).and_then(|it| it.1).unwrap_or(now);
-                let failed = (server.status == Status::Failed).then_some(since);
+                let failed = (server.status == Status::Failed).then(|| since(&server.name));
                 self.elders.insert(Arc::clone(&server.name), (server.id.into(), failed));
             }
         }

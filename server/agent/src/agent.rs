@@ -155,7 +155,7 @@ fn run_agent<S: Storage>(
 ) -> Result<(), Failed> {
     let config = edge.block_on(async {
         signal::ignore_hangup().map_err(|it| Failed::new("signals", it))?;
-        security::prepare(config, &loader, found.node_id).await
+        security::prepare(config, &loader, &found).await
     })?;
     let files = OpenFiles::raise();
     let no_entropy = |it| Failed::new("no entropy", it);
@@ -201,9 +201,13 @@ fn run_agent<S: Storage>(
         dns,
     };
     let (core, max_format) = (found.core, config.max_format);
+    let joins = !(config.join.retry_join.is_empty() && config.join.start_join.is_empty());
     let agent = move || {
         let mut agent = Agent::with_max_format(settings, core, seed, Instant::START, max_format);
         agent.handle(Instant::START, security);
+        if joins {
+            agent.await_join_addresses();
+        }
         agent
     };
     let (node_thread, handle, stopped) = spawn(&config, files, agent, parts)?;

@@ -151,6 +151,11 @@ impl World {
         self.crash_target(item, Target::Host(n), down);
         let mut host = self.new_machine(n);
         host.is_server = true;
+        // Every other one has no log yet, and waits for the rest of its cluster.
+        let is_new = item.is_multiple_of(2);
+        if is_new {
+            host.name += "-other";
+        }
         let config =
             Config { bootstrap_expect: 3, wan: None, ..self.outsider_config(&mut host, 0) };
         let voters = Configuration::of_voters([(host.id.into(), host.rpc_address())]);
@@ -158,8 +163,11 @@ impl World {
             id: LogId::new(Term(1), Index(1)),
             payload: Payload::Configuration(Box::new(voters)),
         };
-        let restored = Disk::beginning(first).restored(self.now);
-        let stranger = self.start_outsider(host, (config, restored), Vec::new(), None);
+        let restored =
+            if is_new { Restored::default() } else { Disk::beginning(first).restored(self.now) };
+        let told =
+            vec![(PoolKind::Lan, vec![pool_address(PoolKind::Lan, host.place, OUTSIDE - 1)])];
+        let stranger = self.start_outsider(host, (config, restored), told, None);
         self.accidents.strangers.push(stranger);
         self.count(Operation::ReuseAddress);
     }
@@ -175,6 +183,17 @@ impl World {
 
     /// Checks that the host `n` does not stop for an outsider, and accepts none.
     pub(super) fn check_identity(&mut self, n: usize, output: &Output) {
+        // An original that leaves gives its id up.
+        let host = &self.hosts[n];
+        if self.accidents.copy.is_some_and(|it| self.machine(it).id == host.id)
+            && host
+                .agent()
+                .into_iter()
+                .flat_map(Agent::members)
+                .any(|it| *it.name == *host.name && it.status != Status::Alive)
+        {
+            self.end_copy();
+        }
         let (name, agent) = (&self.hosts[n].name, self.hosts[n].agent());
         if let (Output::Stop, Some(text)) = (output, agent.and_then(Agent::refusal)) {
             self.access

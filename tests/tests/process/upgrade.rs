@@ -71,7 +71,9 @@ fn a_replica_of_any_release_gets_format_3_after_the_upgrade_of_its_last_server()
     under_load(&mut start_old(Mode::Open), |servers, loads| {
         for server in &mut *servers {
             server.add_argument(format!("-retry-join-wan={}", source.wan));
-            server.add_argument(r#"-hcl=kv_replication { source_datacenter = "dc2", prefixes = ["copy/"] }"#);
+            server.add_argument(
+                r#"-hcl=kv_replication { source_datacenter = "dc2", prefixes = ["copy/"] }"#,
+            );
             replace(server, &old_binary().unwrap(), loads);
         }
         for n in 0..servers.len() {

@@ -8,10 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use tribune_api::http::Response;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::time::{Duration, Instant};
+use tribune_core::join::Source;
 use tribune_core::rpc::{self, Forward, IncomingId, Peer, Reply, RpcError};
 use tribune_core::security::{Security, TlsStatus};
 use tribune_core::{
-    Agent, Attempt, Call, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
+    Agent, Attempt, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
 };
 
 use super::transport::Traffic;
@@ -180,7 +181,7 @@ impl World {
                 let id = RequestId(host.shell.next_request);
                 agent.handle(
                     now,
-                    Input::Request { id, call: Call::Join { pool, addrs }, wait_max: None },
+                    Input::Request { id, call: Source::All.call(pool, addrs), wait_max: None },
                 );
             }
         }

@@ -4,7 +4,8 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::Datacenter;
 
 use super::{
-    FAILED, finding, has_key, has_service, prepare_lone_server, start, start_secondary, status,
+    ALIVE, FAILED, finding, has_key, has_service, prepare_lone_server, start, start_secondary,
+    status,
 };
 
 /// Replaces all servers by empty ones at the same addresses.
@@ -37,14 +38,93 @@ fn a_client_agent_stays_with_its_cluster_when_another_one_reuses_addresses() {
 
     all.servers.iter_mut().filter(|it| it.is_running()).for_each(Agent::kill);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
-    all.client.kill();
-    all.client.spawn();
-    eventually("the agent runs", || all.client.try_call("GET", "/", b"").is_ok());
+    restart(&mut all.client);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
     (0..3).filter(|it| *it != used).for_each(|it| all.servers[it].spawn());
     eventually("the agent reads its own key", || has_key(&all.client));
     assert_eq!(other.get("/v1/kv/stray").status, 404);
     assert_eq!(other.get("/v1/agent/members").json().as_array().unwrap().len(), 1);
+}
+
+/// Starts a server of another cluster at the addresses of a server that has stopped.
+fn start_at_address_of(old: &Agent, new: &mut Agent) {
+    new.add_argument(format!("-serf-lan-port={}", old.lan.port()));
+    new.add_argument(format!("-server-port={}", old.server.port()));
+    new.spawn();
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_cluster_that_begins_at_the_address_of_a_failed_server_stays_apart() {
+    let mut all = start();
+    let mut others = ["b1", "b2"].map(|it| prepare_lone_server(&all, it));
+    let joins = [all.servers[2].lan, others[1].lan].map(|it| format!("-retry-join={it}"));
+    for other in &mut others {
+        other.add_argument("-bootstrap-expect=2");
+        other.arguments.extend(joins.clone());
+    }
+    all.servers[2].kill();
+    start_at_address_of(&all.servers[2], &mut others[0]);
+    eventually("the old server is gone", || status(&all.client, "n3") != ALIVE);
+    others[1].spawn();
+    others[1].wait_until_ready();
+    assert_eq!(others[1].get("/v1/kv/config/colour").status, 404);
+    assert_eq!(status(&all.client, "b1"), None);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn in_an_outage_only_an_operator_moves_a_client_agent_to_a_cluster_that_ran_beside_its_own() {
+    let mut all = start();
+    let (mut other, reused) = (prepare_lone_server(&all, "other"), all.servers[2].lan);
+    other.spawn();
+    other.wait_until_ready();
+    other.kill();
+    all.client.kill();
+    all.client.arguments.retain(|it| !it.starts_with("-retry-join"));
+    all.client.add_argument(format!("-retry-join={reused}"));
+    all.client.spawn();
+    let folder = all.client.data().join("identity");
+    eventually("the agent has joined", || {
+        std::fs::read_to_string(folder.join("join-addresses"))
+            .is_ok_and(|it| it == format!("{reused}\n"))
+    });
+    all.servers[2].kill();
+    start_at_address_of(&all.servers[2], &mut other);
+    eventually("it has met both clusters", || folder.join("other-cluster").exists());
+
+    all.servers[..2].iter_mut().for_each(Agent::kill);
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    restart(&mut all.client);
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    let token = std::fs::read_to_string(all.client.data().join("recovery.token")).unwrap();
+    all.client.run(&["join", &format!("-token={}", token.trim()), &reused.to_string()]);
+    all.client.wait_until_ready();
+    assert_eq!(all.client.get("/v1/kv/config/colour").status, 404);
+}
+
+fn restart(agent: &mut Agent) {
+    agent.kill();
+    agent.spawn();
+    eventually("the agent runs", || agent.try_call("GET", "/", b"").is_ok());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn after_a_power_failure_a_client_agent_still_waits_for_a_stopped_server() {
+    let mut all = start();
+    all.servers.iter_mut().for_each(Agent::kill);
+    (1..3).for_each(|it| all.wipe(it));
+    all.prepare_server();
+    restart(&mut all.client);
+    all.servers[1..].iter_mut().for_each(Agent::spawn);
+    assert!(
+        finding(&all.servers[3], "bootstrap_delayed").contains(&all.servers[0].lan.to_string())
+    );
+    std::thread::sleep(std::time::Duration::from_secs(30));
+    all.wait_until_ready();
+    all.client.expect_log("a server of another cluster");
+    assert_eq!(all.client.get("/v1/kv/config/colour").status, 500);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use tribune_api::acl::AgentToken;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
+use tribune_core::join::Source;
 use tribune_core::security::renewal::{
     Applicant, Application, ApplicationStep, Due, Renewal, gossip_changes,
 };
@@ -154,9 +155,7 @@ impl Credentials {
             block_in_place(|| self.replace_gossip_keys(&grant.lan_keys))
                 .map_err(|it| Failed::new("encrypt", it))?;
             // If this fails, the agent is still alone and tries again.
-            _ = agent
-                .submit(Call::Rejoin { pool: PoolKind::Lan, addrs: identity.servers.clone() })
-                .await;
+            _ = agent.submit(Source::Stored.call(PoolKind::Lan, identity.servers.clone())).await;
         }
         Ok(identity)
     }

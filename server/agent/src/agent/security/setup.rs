@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 use tribune_acl::{Caller, ClusterKey, ClusterKeys};
 use tribune_api::acl::{AgentToken, Settings};
-use tribune_base::id::{NodeId, Uuid};
+use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::security::enroll::{commit, committed};
@@ -24,17 +24,18 @@ use super::renewal::Courier;
 use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
 use super::{Credentials, DAY, own_node};
 use crate::agent::join::Pool;
+use crate::agent::restore::Restored;
 use crate::agent::{ConfigLoader, Failed};
 use crate::config::{Config, Issuance, MANAGEMENT_TOKEN, SECURE_MARK};
 
 /// Puts the keys and certificates into the data directory that the agent needs before it can talk to others.
 /// Returns the configuration, which depends on those files.
-pub(crate) async fn prepare(
+pub(in crate::agent) async fn prepare(
     config: Config,
     loader: &ConfigLoader,
-    id: NodeId,
+    restored: &Restored,
 ) -> Result<Config, Failed> {
-    let (store, node) = (Store::new(&config), own_node(&config, id));
+    let (store, node) = (Store::new(&config), own_node(&config, restored.node_id));
     let is_secure = config.tls.issuance == Issuance::Secure;
     if config.tls.issuance == Issuance::Off || config.server && !is_secure {
         return Ok(config);
@@ -52,6 +53,8 @@ pub(crate) async fn prepare(
     if is_prepared && (store.has(SECURE_MARK) || !is_secure) {
         if !config.server {
             resume(&config, &store, node).await?;
+        } else if restored.core.raft.snapshot.is_none() && restored.core.raft.entries.is_empty() {
+            warn_of_ignored_key(&config, &store);
         }
         return if is_recoverable { Ok(config) } else { reload() };
     }
@@ -64,6 +67,17 @@ pub(crate) async fn prepare(
         store.write(SECURE_MARK, "While this file exists, the agent starts with -secure.\n")?;
     }
     reload()
+}
+
+/// A server without a log may have made its first start with a wrong key. But its stored key may also be the last copy.
+fn warn_of_ignored_key(config: &Config, store: &Store) {
+    let given = config.tls.cluster_key_file.as_ref().and_then(|it| store::read_keys(it).ok());
+    if given.zip(store.keys().ok()).is_some_and(|(given, stored)| given.0 != stored.0) {
+        warn!(
+            "cluster_key_file is ignored, because the data directory has another key. This server has not joined a \
+             cluster yet. To use the file, move the data directory aside"
+        );
+    }
 }
 
 /// The keys of a server that has none yet. Those of the first leader become the cluster's.
@@ -149,7 +163,7 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
     let identity = store.identity()?;
     let certificate = identity.material()?.certificate();
     let Some(certificate) = certificate.filter(|it| it.node.as_ref() == Some(&node)) else {
-        let advice = "the certificate is for another node name or datacenter. Restore them, or join \
+        let advice = "the certificate is for another node name, node id or datacenter. Restore them, or join \
                       again with an empty data directory";
         return Err(Failed::new(store.path(IDENTITY).display(), advice));
     };

@@ -2,6 +2,7 @@
 
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
+use tribune_core::join::Source;
 use tribune_core::security::enroll::{EnrollError, Enrollment, Grant, Proof, Request};
 use tribune_core::security::renewal::{
     Applicant, Application, ApplicationStep, Due, Renewal, Standing, gossip_changes,
@@ -149,7 +150,7 @@ impl World {
             }
             renewal.on_renewed(&previous, &standing);
             if is_alone {
-                let join = Call::Rejoin { pool: PoolKind::Lan, addrs: standing.servers };
+                let join = Source::Stored.call(PoolKind::Lan, standing.servers);
                 world.submit_then(n, join, move |world, _| world.await_renewal(n, renewal));
             } else {
                 world.await_renewal(n, renewal);

@@ -461,7 +461,10 @@ impl Agent {
     fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
         let misses_servers = || match &self.server {
             Some(server) => server.misses_servers(&self.cx),
-            None => self.cx.directory.are_silent(|name| self.membership.lan().is_suspect(name)),
+            None => self
+                .cx
+                .directory
+                .are_silent(|name| self.membership.lan().doubts(self.cx.now(), name)),
         };
         Ok(self.membership.is_alone(pool)? || pool == PoolKind::Lan && misses_servers())
     }

@@ -26,8 +26,9 @@ impl Agent {
             }
             PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
             PoolEvent::Joined(id, outcome) => {
+                let now = cx.now();
                 cx.directory
-                    .on_joined(outcome.result.is_ok(), |name| membership.lan().is_suspect(name));
+                    .on_joined(outcome.result.is_ok(), |name| membership.lan().doubts(now, name));
                 self.home.on_joined(cx, (membership, local), id, outcome);
             }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),

@@ -196,9 +196,10 @@ impl Gossip {
         }
     }
 
-    /// Whether no message has arrived during several probes, which is less than it takes to declare a member dead.
-    pub(crate) fn is_deaf(&self, now: Instant) -> bool {
-        self.heard_at + self.pool.config().probe_interval * 3 < now
+    /// Whether the member with this name is suspected, or no message at all has arrived during several probes. That
+    /// takes less time than to probe each member, or to declare one dead.
+    pub(crate) fn doubts(&self, now: Instant, name: &str) -> bool {
+        self.heard_at + self.pool.config().probe_interval * 3 < now || self.pool.is_suspect(name)
     }
 
     /// Whether the member with this name has not itself answered the last probe.
@@ -483,11 +484,6 @@ impl Gossip {
     /// The member with this name.
     pub(crate) fn member(&self, name: &str) -> Option<&Member> {
         self.pool.member(name)
-    }
-
-    /// Whether the member with this name has not answered a probe, and may be declared dead soon.
-    pub(crate) fn is_suspect(&self, name: &str) -> bool {
-        self.pool.is_suspect(name)
     }
 
     /// The number of members that are alive, this agent included.

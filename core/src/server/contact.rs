@@ -217,9 +217,7 @@ fn has_majority(
         let Some(name) = cx.directory.own_server(id).map(|it| it.name()) else { return false };
         let name = if kind == PoolKind::Wan { cx.config().wan_name(name) } else { name.to_owned() };
         pool.member(&name).is_some_and(|it| it.status == Status::Alive)
-            && !(pool.is_deaf(cx.now())
-                || pool.is_suspect(&name)
-                || directly && pool.is_silent(&name))
+            && !(pool.doubts(cx.now(), &name) || directly && pool.is_silent(&name))
     };
     let voters = raft.configuration().voters.keys();
     voters.len() < 2 * voters.filter(|it| **it == raft.id() || gossips(**it)).count()

@@ -158,10 +158,26 @@ fn with_a_planted_bug_that_agent_keeps_the_old_gossip_key() {
 #[test]
 fn a_client_agent_soon_asks_for_the_gossip_keys_if_the_servers_move_and_change_them() {
     for_each_seed(SEEDS, |seed| {
-        let mut plan = Plan::calm_with(seed, 5, 2, SECONDS * 11);
+        let mut plan = Plan::calm_with(seed, 5, 2, SECONDS * 16);
         (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
         let moves = item(10_000, Fault::Move { down: Duration::from_millis(1) });
-        plan.items = vec![moves.clone(), item(10_500, Fault::Errand(Errand::ReplaceGossipKey))];
+        // Otherwise the agents find the servers before the key has changed.
+        let cut = |n| {
+            item(
+                10_000,
+                Fault::Isolate {
+                    target: Target::Host(n),
+                    direction: Direction::Both,
+                    length: SECONDS * 6,
+                },
+            )
+        };
+        plan.items = vec![
+            moves.clone(),
+            cut(5),
+            cut(6),
+            item(10_500, Fault::Errand(Errand::ReplaceGossipKey)),
+        ];
         let lines = run(&plan).lines;
         for agent in [5, 6].map(Place::Host) {
             let mut answers = lines.iter().filter(|it| it.kind == "answer" && it.place == agent);

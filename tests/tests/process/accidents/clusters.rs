@@ -34,7 +34,8 @@ fn a_client_agent_stays_with_its_cluster_when_another_one_reuses_addresses() {
     other.spawn();
     other.wait_until_ready();
     assert!(has_key(&all.client));
-    assert!(finding(&all.client, "split_cluster").contains("other at"));
+    let split = finding(&all.client, "split_cluster");
+    assert!(split.contains("but other at") || split.contains(". other belongs"), "{split}");
 
     all.servers.iter_mut().filter(|it| it.is_running()).for_each(Agent::kill);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);

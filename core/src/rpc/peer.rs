@@ -71,8 +71,10 @@ pub struct Route<'a> {
 pub enum Kinship {
     /// It has the id of the caller: it is a copy, or the caller itself.
     Twin,
-    /// It has not shown that it belongs to the caller's cluster.
+    /// It belongs to another cluster.
     Stranger,
+    /// It names no cluster.
+    Newcomer,
     /// It may execute the caller's requests.
     Own,
 }
@@ -86,6 +88,8 @@ impl Kinship {
     pub fn of(expected: &Origins, datacenter: &str, clusters: &[ClusterId]) -> Self {
         if expected.get(datacenter).is_none_or(|it| clusters.contains(it)) {
             Self::Own
+        } else if clusters.is_empty() {
+            Self::Newcomer
         } else {
             Self::Stranger
         }
@@ -102,7 +106,9 @@ impl Call {
             self,
             Self::Forward(Forward { request: Request::Report | Request::ReportFor(_), .. })
         );
-        if is_report || matches!(self, Self::Exchange { .. }) {
+        if is_report {
+            Kinship::Newcomer
+        } else if matches!(self, Self::Exchange { .. }) {
             Kinship::Stranger
         } else {
             Kinship::Own

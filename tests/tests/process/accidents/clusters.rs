@@ -35,7 +35,8 @@ fn a_client_agent_stays_with_its_cluster_when_another_one_reuses_addresses() {
     other.wait_until_ready();
     assert!(has_key(&all.client));
     let split = finding(&all.client, "split_cluster");
-    assert!(split.contains("but other at") || split.contains(". other belongs"), "{split}");
+    assert!(split.contains("but other at"), "{split}");
+    assert!(finding(&all.client, "server_down").contains(&format!("n{}", used + 1)));
 
     all.servers.iter_mut().filter(|it| it.is_running()).for_each(Agent::kill);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);

@@ -21,9 +21,9 @@ pub(super) struct Files {
     pub(super) address: Option<SocketAddr>,
     /// Both addresses of each server.
     pub(super) servers: BTreeSet<SocketAddr>,
-    /// The configured addresses, when they have last led to the cluster.
+    /// The addresses to join at which the cluster has had a server.
     pub(super) told: BTreeSet<SocketAddr>,
-    /// Another cluster that has answered at these while the own one ran.
+    /// Another cluster that has answered at an address to join while the own one ran.
     pub(super) rival: Option<ClusterId>,
 }
 

@@ -6,8 +6,8 @@
 //! 1. Most servers of that cluster answer at the addresses that the agent is told to join, or most of these addresses
 //!    lead to them. An address that the agent only remembers may belong to any machine by now.
 //! 2. No server of its own cluster answers.
-//! 3. None of its own servers is merely down at such an address, or the other cluster was restored from a backup. That
-//!    server may have the last copy of the data.
+//! 3. If the other cluster has taken such an address from an own server, no own server is merely down at another one:
+//!    it may have the last copy of the data. This ends when the other cluster has restored a backup.
 //! 4. None is merely down at any address, if the two clusters have run side by side. That is no rebuild, but an outage.
 //!
 //! An operator's join needs only the first two. A restart with other addresses needs only the first.
@@ -96,14 +96,14 @@ impl Home {
             membership.set_tags(cx.now(), &cx.tags());
         }
         let both = |it: &Member| Some([it.addr, (it.addr.ip(), ServerTags::of(it)?.port).into()]);
-        let servers = own_servers(cx, membership).filter_map(both).flatten().collect();
-        let (address, rival) =
-            (Some(cx.config().lan_address()), self.stored.rival.filter(|it| Some(*it) != origin));
-        self.store(
-            cx,
-            local,
-            Files { cluster: origin, address, servers, rival, told: self.stored.told.clone() },
-        );
+        let mut files = Files {
+            cluster: origin,
+            address: Some(cx.config().lan_address()),
+            servers: own_servers(cx, membership).filter_map(both).flatten().collect(),
+            ..if origin == self.stored.cluster { self.stored.clone() } else { Files::default() }
+        };
+        files.told.extend(membership.told().filter(|it| files.servers.contains(it)));
+        self.store(cx, local, files);
     }
 
     fn store(&mut self, cx: &Cx, local: &mut LocalSync, files: Files) {
@@ -147,7 +147,6 @@ impl Home {
                 || !answers && !self.awaits(cx, membership, (&join, &tags), &outcome)
             {
                 self.change_to(cx, membership, local, &tags);
-                self.store_told(cx, local, &join);
                 return membership.join(cx, PoolKind::Lan, id, join.told);
             }
             if answers && !join.by_operator {
@@ -160,7 +159,7 @@ impl Home {
             self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
             membership.join(cx, PoolKind::Lan, id, own);
         } else {
-            if outcome.result.is_ok() {
+            if outcome.result.is_ok() && !join.by_operator {
                 self.store_told(cx, local, &join);
             }
             finish(cx, id, outcome.result);
@@ -168,13 +167,9 @@ impl Home {
     }
 
     fn store_told(&mut self, cx: &Cx, local: &mut LocalSync, join: &Join) {
-        if !join.by_operator {
-            self.store(
-                cx,
-                local,
-                Files { told: join.told.iter().copied().collect(), ..self.stored.clone() },
-            );
-        }
+        let Files { servers, told, .. } = &self.stored;
+        let told = join.told.iter().copied().filter(|it| servers.contains(it) || told.contains(it));
+        self.store(cx, local, Files { told: told.collect(), ..self.stored.clone() });
     }
 
     /// The servers from before a restart, unless the pool has newer ones or the agent has got other addresses.
@@ -204,11 +199,11 @@ impl Home {
                 .any(|it| it == silent || server.is_some_and(|server| server.listens_at(*it)))
         };
         let is_rival = offer.origin() == self.stored.rival;
+        let mut successors = self.stored.told.iter().filter_map(|it| self.strangers.get(it));
+        let is_empty_successor = successors.any(|it| it.0.tags.origin() == offer.origin())
+            && !offer.contains_key(RESTORE_TAG);
         !join.by_operator
-            && asked
-                .silent
-                .iter()
-                .any(|it| is_rival || is_told(it) && !offer.contains_key(RESTORE_TAG))
+            && asked.silent.iter().any(|it| is_rival || is_empty_successor && is_told(it))
     }
 
     /// The tags of a server of another cluster that meets the first condition.

@@ -1,5 +1,6 @@
 //! RI-11, pre-vote: a server that had contact with a leader within the last election timeout does not
-//! increase the term, unless the leader requested that with `TimeoutNow`, or a probe has failed since.
+//! increase the term, unless the leader requested that with `TimeoutNow`, a probe has failed since, or the leader has
+//! stepped down.
 
 use tribune_base::id::{ServerId, Term};
 use tribune_base::time::Instant;
@@ -13,6 +14,8 @@ pub(crate) struct Disruption {
     timeout_now: Vec<Term>,
     /// The last contact with a leader after which a probe of each server has failed.
     probed_contact: Vec<Option<Instant>>,
+    /// Whether each server was itself its last leader, with fast failover.
+    has_led: Vec<bool>,
     /// The newest term of the run.
     newest: Term,
 }
@@ -22,12 +25,18 @@ impl Disruption {
         Self {
             timeout_now: vec![Term(0); servers],
             probed_contact: vec![None; servers],
+            has_led: vec![false; servers],
             newest: Term(1),
         }
     }
 
     pub(crate) fn on_receive(&mut self, it: &After<'_>, from: ServerId, message: &Message) {
         let (server, raft) = (it.server, it.agent.raft());
+        if message.is_from_leader() && raft.term() <= message.term() {
+            self.has_led[server] = false;
+        } else if raft.is_leader() {
+            self.has_led[server] = raft.config().probe_delay.is_some();
+        }
         // A leader asks for pre-votes only after it has stepped down.
         if matches!(message, Message::RequestPreVote { term, .. } if raft.term() <= *term)
             && raft.leader() == Some(from)
@@ -52,7 +61,8 @@ impl Disruption {
         let raft = it.agent.raft();
         let timeout = raft.config().election_timeout;
         let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at))
-            || raft.leader_contact() == self.probed_contact[it.server];
+            || raft.leader_contact() == self.probed_contact[it.server]
+            || self.has_led[it.server];
         let requested = self.timeout_now[it.server].next() == new.term;
         report.require(new.vote == Some(it.id()) && (no_leader || requested), "RI-11", || {
             format!(

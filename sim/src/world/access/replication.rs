@@ -42,7 +42,9 @@ impl Access {
             let originals = keys(source, prefix);
             keys(state, prefix).iter().filter(|it| originals.contains(it)).count()
         };
-        rows.count() + self.setup.replicated_prefix.map_or(0, copies)
+        // Both datacenters begin with the same keys, which are no copies yet.
+        let prefix = self.setup.replicated_prefix.filter(|_| self.replicated != Index(0));
+        rows.count() + prefix.map_or(0, copies)
     }
 
     /// Describes how the keys below the prefix differ between the datacenters, if they do.

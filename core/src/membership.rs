@@ -368,6 +368,8 @@ impl Membership {
         {
             match change {
                 Change::Join | Change::Update => {
+                    self.join_servers_at =
+                        self.join_servers_at.min(cx.now() + JOIN_SERVERS_INTERVAL);
                     let location = (&member.name, &**datacenter);
                     for replaced in cx.directory.insert(id, location, tags, &mut cx.rng) {
                         cx.on_server_failed(replaced);
@@ -386,7 +388,8 @@ impl Membership {
         self.refresh_coordinates(cx);
     }
 
-    /// Joins the servers of this datacenter that are missing in the WAN pool.
+    /// Joins the servers of this datacenter that are missing in the WAN pool, and those of other ones that are alive there
+    /// but answer no call. Probes go by name, so they do not show that a datacenter was rebuilt.
     fn join_servers_to_wan(&mut self, cx: &Cx) {
         let (now, config) = (cx.now(), cx.config());
         let Some(wan) = &mut self.wan else { return self.join_servers_at = Instant::NEVER };
@@ -397,7 +400,11 @@ impl Membership {
             let there = wan.member(&config.wan_name(&it.name));
             it.status == Status::Alive && there.is_none_or(|it| it.status != Status::Alive)
         });
-        let addrs: Vec<_> = missing.flat_map(wan_addresses).filter(|it| *it != own).collect();
+        let mut addrs: Vec<_> = missing.flat_map(wan_addresses).filter(|it| *it != own).collect();
+        let alive = wan.members().filter(|it| it.status == Status::Alive);
+        addrs.extend(
+            alive.filter(|it| cx.directory.is_out_of_reach(it.id.into())).map(|it| it.addr),
+        );
         wan.join_members(now, addrs);
     }
 

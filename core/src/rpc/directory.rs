@@ -334,6 +334,14 @@ impl ServerDirectory {
         std::mem::replace(&mut self.is_shut_out, false)
     }
 
+    /// Whether this is a server of another datacenter, of whose servers none has answered its last call.
+    pub(crate) fn is_out_of_reach(&self, id: ServerId) -> bool {
+        let remote = self.get(id).filter(|it| it.datacenter != self.datacenter && it.is_silent);
+        remote.is_some_and(|it| {
+            self.in_datacenter(&it.datacenter).all(|(_, it)| it.is_silent || !it.is_alive())
+        })
+    }
+
     /// Whether no server of this datacenter is known, or most do not answer calls or probes. They may have moved.
     pub(crate) fn are_silent(&self, is_suspect: impl Fn(&str) -> bool) -> bool {
         let answering = self.own_servers().filter(|(_, it)| !it.is_silent && !is_suspect(&it.name));

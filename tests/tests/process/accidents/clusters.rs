@@ -93,6 +93,8 @@ fn in_an_outage_only_an_operator_moves_a_client_agent_to_a_cluster_that_ran_besi
     });
     all.servers[2].kill();
     start_at_address_of(&all.servers[2], &mut other);
+    other.wait_until_ready();
+    restart(&mut all.client);
     eventually("it has met both clusters", || folder.join("other-cluster").exists());
 
     all.servers[..2].iter_mut().for_each(Agent::kill);

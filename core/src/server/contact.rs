@@ -164,7 +164,9 @@ impl GossipContact {
             }
             // Keys that only differ may belong to a change in progress.
             (Job::Compare(theirs), Ok(own)) if !understand_each_other(&own, &theirs) => {
-                gossip_changes(own, &theirs).into()
+                // With their primary key, this server may be the one that is ahead.
+                let is_behind = !own.contains(&theirs[0].0);
+                gossip_changes(if is_behind { own } else { Vec::new() }, &theirs).into()
             }
             (Job::Change(rest), Ok(_)) => rest,
             (Job::Compare(_) | Job::Change(_), _) => return,

@@ -37,9 +37,10 @@ pub(super) fn join(
     // Gossip can be forged, so a failure does not make a name free for each holder of a join token.
     let token = invitation.and_then(|it| state.trust.invitations.get(&it));
     let is_general = token.is_some_and(|(it, _)| !it.is_server && it.node.ends_with('*'));
-    let is_running = state.all().node(&holder.name).1.is_some_and(|it| it.id == Some(holder.id));
+    let node = state.all().node(&holder.name).1;
+    let is_running = node.is_some_and(|it| it.id == Some(holder.id));
     let is_owner = is_proven
-        && is_running
+        && (is_running || node.is_none())
         && state.trust.named(&holder.name).all(|it| it.holder.id == holder.id);
     if is_general && !is_repeated && !is_owner && is_in_use(state, &holder.name, now) {
         return refuse(format!(

@@ -14,8 +14,10 @@ pub(crate) struct Disruption {
     timeout_now: Vec<Term>,
     /// The last contact with a leader after which a probe of each server has failed.
     probed_contact: Vec<Option<Instant>>,
-    /// Whether each server was itself its last leader, with fast failover.
-    has_led: Vec<bool>,
+    /// The last leader of each server, by its messages: one that has moved handles them only later.
+    leader: Vec<Option<ServerId>>,
+    /// With fast failover: whether that leader has stepped down, or was the server itself.
+    is_released: Vec<bool>,
     /// The newest term of the run.
     newest: Term,
 }
@@ -25,23 +27,22 @@ impl Disruption {
         Self {
             timeout_now: vec![Term(0); servers],
             probed_contact: vec![None; servers],
-            has_led: vec![false; servers],
+            leader: vec![None; servers],
+            is_released: vec![false; servers],
             newest: Term(1),
         }
     }
 
     pub(crate) fn on_receive(&mut self, it: &After<'_>, from: ServerId, message: &Message) {
         let (server, raft) = (it.server, it.agent.raft());
-        if message.is_from_leader() && raft.term() <= message.term() {
-            self.has_led[server] = false;
-        } else if raft.is_leader() {
-            self.has_led[server] = raft.config().probe_delay.is_some();
-        }
+        let is_current = from != it.id() && raft.term() <= message.term();
         // A leader asks for pre-votes only after it has stepped down.
-        if matches!(message, Message::RequestPreVote { term, .. } if raft.term() <= *term)
-            && raft.leader() == Some(from)
-        {
-            self.on_probe_failed(it);
+        let has_stepped_down =
+            matches!(message, Message::RequestPreVote { .. }) && self.leader[server] == Some(from);
+        if is_current && message.is_from_leader() {
+            (self.leader[server], self.is_released[server]) = (Some(from), false);
+        } else if is_current && has_stepped_down || raft.is_leader() {
+            self.is_released[server] = raft.config().probe_delay.is_some();
         }
         if let Message::TimeoutNow { term, .. } = message {
             self.timeout_now[server] = self.timeout_now[server].max(*term);
@@ -62,7 +63,7 @@ impl Disruption {
         let timeout = raft.config().election_timeout;
         let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at))
             || raft.leader_contact() == self.probed_contact[it.server]
-            || self.has_led[it.server];
+            || self.is_released[it.server];
         let requested = self.timeout_now[it.server].next() == new.term;
         report.require(new.vote == Some(it.id()) && (no_leader || requested), "RI-11", || {
             format!(

@@ -87,7 +87,8 @@ impl Oracle {
         if request.action.mode() != Some(Mode::Stale) {
             let was_paused = promises.late.iter().any(|it| it.0 == meta && request.sent <= it.1);
             // The answer has all writes from before the request, also if its server has only just caught up.
-            let age = meta.last_contact.min(self.report.now.since(request.sent));
+            // That server limits the wait by its own clock.
+            let age = meta.last_contact.min(self.report.now.since(request.sent) / promises.stretch);
             let holds = was_paused || age <= promises.lag_max;
             return self.report.require(holds, "BQ-6", || format!("{request:?} got {meta:?}"));
         }

@@ -169,10 +169,8 @@ impl Agent {
                 }
             }
             Input::KeyringExecuted { pool, id, outcome } => match server {
-                Some(server) if server.awaits_keyring(id) => {
-                    server.on_keyring_executed(cx, membership, id, outcome);
-                }
-                _ => membership.on_keyring_executed(now, pool, id, outcome),
+                Some(server) => server.on_keyring_executed(cx, membership, (pool, id), outcome),
+                None => membership.on_keyring_executed(now, pool, id, outcome),
             },
             Input::Response { id, result } => cx.on_response(id, result),
             Input::Call { id, peer, call } => self.on_call(id, &peer, call),

@@ -147,17 +147,17 @@ impl Bootstrap {
             membership.lan().members().filter_map(|it| Some((it, ServerTags::of(it)?.fresh)));
         let (new, old): (Vec<_>, Vec<_>) =
             servers.filter(|it| it.0.status != Status::Left).partition(|it| it.1);
-        // A client agent that has restarted shows that there was a cluster, but not who its servers were.
-        if let Some(name) = silent.filter(|_| old.is_empty()).map(|it| format!("at {it}"))
-            && membership.lan().members().any(|it| it.tags.origin().is_some())
-        {
-            self.elders.insert(name.as_str().into(), (ServerId(0), Some(since(&name))));
-        }
         for (server, _) in old {
             if !new.iter().any(|it| it.0.addr == server.addr && it.0.status == Status::Alive) {
                 let failed = (server.status == Status::Failed).then(|| since(&server.name));
                 self.elders.insert(Arc::clone(&server.name), (server.id.into(), failed));
             }
+        }
+        // A client agent shows that there was a cluster, also if it has no news of its servers, or outdated news.
+        if let Some(name) = silent.filter(|_| self.elders.is_empty()).map(|it| format!("at {it}"))
+            && membership.lan().members().any(|it| it.tags.origin().is_some())
+        {
+            self.elders.insert(name.as_str().into(), (ServerId(0), Some(since(&name))));
         }
     }
 

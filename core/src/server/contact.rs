@@ -36,6 +36,8 @@ pub(crate) struct GossipContact {
     settled_at: Instant,
     /// For each pool in which keys may be missing, when to ask next.
     ask_at: BTreeMap<PoolKind, Instant>,
+    /// Until then, a key that only this server has may belong to an operator's change in progress.
+    changing_until: Instant,
     /// The number of questions so far, which selects the next server.
     asked: usize,
     /// The operations that the shell executes. Their ids count down, because those of the pools count up.
@@ -143,6 +145,11 @@ impl GossipContact {
         cx.push(Output::Keyring { pool, id, operation });
     }
 
+    /// An operator's command has changed a keyring.
+    pub(super) fn on_keys_changed(&mut self, now: Instant) {
+        self.changing_until = now + CHANGE_MAX;
+    }
+
     pub(super) fn awaits(&self, id: u64) -> bool {
         self.jobs.contains_key(&id)
     }
@@ -164,9 +171,8 @@ impl GossipContact {
             }
             // Keys that only differ may belong to a change in progress.
             (Job::Compare(theirs), Ok(own)) if !understand_each_other(&own, &theirs) => {
-                // With their primary key, this server may be the one that is ahead.
-                let is_behind = !own.contains(&theirs[0].0);
-                gossip_changes(if is_behind { own } else { Vec::new() }, &theirs).into()
+                let removable = if cx.now() < self.changing_until { Vec::new() } else { own };
+                gossip_changes(removable, &theirs).into()
             }
             (Job::Change(rest), Ok(_)) => rest,
             (Job::Compare(_) | Job::Change(_), _) => return,
@@ -255,3 +261,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long members may take to refute their failures, once this server has joined the others again.
 const REFUTATION_MAX: Duration = Duration::from_secs(10);
+
+/// How long the next command of a change of keys may take to arrive.
+const CHANGE_MAX: Duration = Duration::from_secs(10);

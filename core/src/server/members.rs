@@ -12,6 +12,7 @@ use crate::cx::Cx;
 use crate::event::Event;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
+use crate::pool_kind::PoolKind;
 
 impl Server {
     /// Announces in the member tags what has changed about this server.
@@ -86,20 +87,22 @@ impl Server {
         is_due
     }
 
-    /// Whether this server has asked for the operation on a keyring that has this id.
-    pub(crate) fn awaits_keyring(&self, id: u64) -> bool {
-        self.contact.awaits(id)
-    }
-
-    /// The shell has executed such an operation, or has failed.
+    /// The shell has executed an operation on a keyring, or has failed.
     pub(crate) fn on_keyring_executed(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
-        id: u64,
+        (pool, id): (PoolKind, u64),
         outcome: KeyringResult,
     ) {
-        self.contact.on_executed(cx, (membership, &self.consensus), id, outcome);
+        if self.contact.awaits(id) {
+            return self.contact.on_executed(cx, (membership, &self.consensus), id, outcome);
+        }
+        // Only a list returns keys.
+        if outcome.as_ref().is_ok_and(Vec::is_empty) {
+            self.contact.on_keys_changed(cx.now());
+        }
+        membership.on_keyring_executed(cx.now(), pool, id, outcome);
     }
 
     /// The problems that only the components of this server know.

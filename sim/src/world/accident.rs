@@ -225,7 +225,10 @@ impl World {
 
     /// Runs [`Accident::Rebuild`], if the plan has it.
     pub(super) fn rebuild(&mut self) {
-        let Some(leaves_one) = self.accidents.rebuild else { return };
+        let Some(leaves_one) = self.accidents.rebuild.filter(|_| !self.access.awaits_first_list())
+        else {
+            return;
+        };
         let clients: Vec<_> = (self.plan.servers..self.plan.servers + self.plan.agents)
             .filter(|it| self.knows_servers(*it))
             .collect();

@@ -2,6 +2,7 @@
 //! both.
 
 use tribune_base::id::Index;
+use tribune_state::source::Replica;
 use tribune_state::{Command, Entry, Snapshot, kv};
 
 use super::Access;
@@ -42,9 +43,15 @@ impl Access {
             let originals = keys(source, prefix);
             keys(state, prefix).iter().filter(|it| originals.contains(it)).count()
         };
-        // Both datacenters begin with the same keys, which are no copies yet.
-        let prefix = self.setup.replicated_prefix.filter(|_| self.replicated != Index(0));
-        rows.count() + prefix.map_or(0, copies)
+        rows.count() + self.setup.replicated_prefix.map_or(0, copies)
+    }
+
+    /// Whether the replication has yet to get its first list. Both datacenters begin with the same keys, which are no copies.
+    pub(in crate::world) fn awaits_first_list(&self) -> bool {
+        self.setup.replicated_prefix.is_some_and(|prefix| {
+            let replica = Replica { datacenter: "dc1".to_owned(), prefix: Some(prefix.to_owned()) };
+            self.replicated == Index(0) && self.newest(1).source_of(&replica).is_none()
+        })
     }
 
     /// Describes how the keys below the prefix differ between the datacenters, if they do.

@@ -230,12 +230,15 @@ impl Access {
 
     fn check_accessor(&mut self, request: &Request, verdict: &Verdict, response: &Response) {
         // The server that answers an inquiry about a write no longer knows a token that has ended since.
-        let (state, has_expiry) = (
-            self.logs[request.datacenter].state(Index(u64::MAX)),
-            |it: &tribune_state::acl::Token| it.expires.is_some(),
-        );
+        // A restore may have brought it back afterwards.
+        let log = &self.logs[request.datacenter];
         let may_have_ended = |it: Token| {
-            state.token(&it.secret().digest()).and_then(|it| it.0.token()).is_none_or(has_expiry)
+            let mut indexes =
+                log.since(request.indexes[request.datacenter]).chain([Index(u64::MAX)]);
+            indexes.any(|index| {
+                let row = log.state(index).token(&it.secret().digest());
+                row.and_then(|it| it.0.token()).is_none_or(|it| it.expires.is_some())
+            })
         };
         let is_optional = !self.has_tokens()
             || !self.is_calm

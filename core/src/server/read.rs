@@ -199,7 +199,7 @@ impl Reads {
         if bug!(K07) && pending.read.min_index != Index(0) {
             pending.read.min_index = pending.read.min_index.max(replica.view().index());
         }
-        if pending.is_confirmation && !replica.view().has_acl() {
+        if pending.is_confirmation && cx.acl().is_on() && !replica.view().has_acl() {
             // The leader is about to write the first tokens.
             consensus.hold(cx, id, ServerRequest::Read(pending));
         } else if pending.is_confirmation {

@@ -106,15 +106,9 @@ impl SourceCluster {
     /// The response of a server with this state, if the request with this query expects another cluster.
     pub fn refusal(query: &str, state: &Snapshot) -> Option<Response> {
         let expected = query.split('&').find_map(|it| it.strip_prefix(EXPECTED))?;
-        if expected.parse() == Ok(state.founded().unwrap_or_default().0) {
-            return None;
-        }
-        let text = |it: WallTime| format!("{} {}", it.0, state.restored_at() != Index(0));
-        Some(
-            state
-                .founded()
-                .map_or_else(|| Error::NoClusterLeader.into(), |it| Response::text(409, text(it))),
-        )
+        let Some(founded) = state.founded() else { return Some(Error::NoClusterLeader.into()) };
+        let text = || format!("{} {}", founded.0, state.restored_at() != Index(0));
+        (expected.parse() != Ok(founded.0)).then(|| Response::text(409, text()))
     }
 
     /// Parses such a response.
@@ -271,4 +265,11 @@ fn the_response_of_the_source_is_parsed() {
     let sent = request(b"a b/", Index(9), Duration::from_secs(60));
     assert_eq!((&*sent.path, &*sent.query), ("/v1/kv/a%20b%2F", "recurse&index=9&wait=60s"));
     assert_eq!(request(b"", Index(0), Duration::ZERO).query, "recurse");
+}
+
+#[test]
+fn a_server_that_does_not_know_its_cluster_yet_answers_no_replicator() {
+    let first = SourceCluster::expect(&request(b"a/", Index(0), Duration::ZERO), None);
+    let refusal = SourceCluster::refusal(&first.query, &Snapshot::default());
+    assert_eq!(refusal.map(|it| it.status), Some(500));
 }

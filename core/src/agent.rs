@@ -317,6 +317,9 @@ impl Agent {
         let mut any = self.advance_writes();
         self.announce();
         while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
+            if matches!(output, raft::Output::Send { .. }) && self.withholds_raft_messages() {
+                continue;
+            }
             // No component reacts to these, and most steps have no others.
             let is_passed_on =
                 matches!(output, raft::Output::Persist(_) | raft::Output::Send { .. });

@@ -85,6 +85,12 @@ impl Agent {
         }
     }
 
+    /// Whether this server could lead the followers of its original, if it were a copy.
+    pub(super) fn withholds_raft_messages(&self) -> bool {
+        self.copies.has_just_moved(self.cx.now())
+            && self.raft().configuration().is_lone_voter(self.raft().id())
+    }
+
     /// Passes on the events that concern identity. Returns whether the other components may go on.
     pub(super) fn settle_identity(&mut self) -> bool {
         if !self.is_acting() {

@@ -2,7 +2,8 @@
 //!
 //! An agent that starts at another address first asks its former one, and does nothing else until then. So a copy
 //! sends no vote, no gossip and no registration. If the two cannot reach each other, or meet only later, a server
-//! that hears of both shows each one the other.
+//! that hears of both shows each one the other. Until then a copy gets no vote. A lone voter needs none, so after a move
+//! it first sends no Raft messages.
 //!
 //! An age is measured before it is sent, and compared after it has arrived. So no delay makes both stop, and no wall
 //! clock matters. A late message may come from a run that has ended, so only a reply to this run ends it.
@@ -31,6 +32,8 @@ pub(crate) struct Copies {
     standing: Standing,
     /// Whether the data directory has a former address.
     has_run: bool,
+    /// Whether that differs from the current one.
+    has_moved: bool,
     /// Whether this agent has been in a pool with others since its start.
     has_joined: bool,
     /// The addresses at which it is asking for its id.
@@ -69,6 +72,7 @@ impl Copies {
             nonce,
             standing,
             has_run,
+            has_moved: false,
             has_joined: false,
             asking,
             met: None,
@@ -78,6 +82,7 @@ impl Copies {
             *it == cx.config().lan_address() || it.to_string() == cx.config().rpc_address()
         };
         if let Some(former) = former.filter(|it| !is_own(it)) {
+            this.has_moved = true;
             this.ask(cx, former, true);
         }
         this
@@ -86,6 +91,12 @@ impl Copies {
     /// Whether the agent may do anything else than to ask for its id.
     pub(crate) const fn may_act(&self) -> bool {
         matches!(self.standing, Standing::Acting(_))
+    }
+
+    /// Whether the agent has moved so recently that a server may yet show it its original.
+    pub(crate) fn has_just_moved(&self, now: Instant) -> bool {
+        self.has_moved
+            && matches!(self.standing, Standing::Acting(since) if now < since + ANSWER_MAX)
     }
 
     pub(crate) fn refusal(&self) -> Option<&str> {

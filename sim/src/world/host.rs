@@ -115,6 +115,8 @@ struct Shell {
     backlog: Option<Vec<Event>>,
     /// Whether the last pause also stops the thread that answers probes.
     freezes: bool,
+    /// Whether the agent had a cluster before its last step, so that all messages of that step name it.
+    had_cluster: bool,
     /// The last role in the trace.
     role: Option<Role>,
     joining: BTreeMap<PoolKind, Joining>,
@@ -435,6 +437,7 @@ impl World {
         let wall = host.wall(host.shell.now);
         let Some(agent) = &mut host.agent else { return };
         let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
+        host.shell.had_cluster = agent.origin().is_some();
         agent.follow_clock(host.shell.now, wall);
         if !agent.is_acting() {
             self.oracles.of(n).on_pause(n);

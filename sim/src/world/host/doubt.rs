@@ -33,6 +33,11 @@ impl World {
         let have_receipts = datacenters[..=usize::from(self.plan.setup.secondary != 0)]
             .iter()
             .all(|it| Format::SECOND <= it.truth.last().state.format());
+        // A leader that was replaced in format 1 still proposes in that format.
+        let mut servers = self.hosts.iter().filter(|it| it.is_server).filter_map(|it| it.agent());
+        let have_receipts = have_receipts
+            && servers
+                .all(|it| !it.raft().is_leader() || Format::SECOND <= it.store().view().format());
         let start = Start { began: self.hosts[n].shell.now, since: self.now };
         (is_logged && have_receipts && self.tracks_writes(n)).then_some(start)
     }

@@ -100,7 +100,7 @@ impl World {
     pub(super) fn passes_outside(&self, a: usize, b: usize) -> bool {
         let is_open = |n: usize, other: usize| match self.outsider(n) {
             Some(it) => it.hidden_from != Some(other),
-            None => self.hosts[n].agent().is_none_or(|it| it.origin().is_some()),
+            None => self.hosts[n].agent().is_none() || self.hosts[n].shell.had_cluster,
         };
         is_open(a, b) && is_open(b, a)
     }

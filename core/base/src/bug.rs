@@ -408,6 +408,12 @@ catalogue! {
     A14 "a rule for `db` does not apply to `DB`" Planted;
     A15 "a TLS session with a client certificate is resumed without a new check" Planted;
     A16 "the wall clock is read only at the start" Planted;
+    A17 "the health of a service freezes when its token ends" Planted;
+    A18 "a client agent misses the revocation of a token that is not used" Planted;
+    A19 "the diagnosis omits the registrations that the servers refuse" Planted;
+    A20 "a replicator deletes the keys that its token may not read" Planted;
+    A21 "the diagnosis omits a replication that fails" Planted;
+    A22 "a refused registration stays in the diagnosis after its cause is gone" Planted;
 }
 
 #[test]

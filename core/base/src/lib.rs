@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backoff;
 pub mod bug;
 pub mod cbor;
 pub mod codec;

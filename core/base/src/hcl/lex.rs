@@ -17,12 +17,12 @@ pub(super) enum Token<'a> {
 }
 
 impl Token<'_> {
-    /// The token as error messages show it.
+    /// The token as error messages show it. A word or a number may be a secret without its quotes.
     pub(super) fn describe(&self) -> String {
         match self {
-            Self::Word(word) => format!("`{word}`"),
+            Self::Word(_) => "a word without quotes".into(),
             Self::Text(_) => "a string".into(),
-            Self::Number(number) => format!("`{number}`"),
+            Self::Number(_) => "a number".into(),
             Self::Sign(sign) => format!("`{}`", sign.escape_debug()),
             Self::End => "the end of the text".into(),
         }
@@ -225,7 +225,7 @@ impl<'a> Lexer<'a> {
         }
         let word = &self.text[start..self.at];
         number(word).ok_or_else(|| {
-            SyntaxError::new(start, format!("expected a number of at most 64 bits, found `{word}`"))
+            SyntaxError::new(start, "expected a number of at most 64 bits, or a string in quotes")
         })
     }
 }

@@ -1,6 +1,7 @@
 //! One agent: its components, and the events that pass between them.
 
 mod access;
+mod findings;
 mod forward;
 mod identity;
 mod members;
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_acl::Caller;
-use tribune_api::agent::{AgentCall, NodeFacts, Stats};
+use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId, Term};
@@ -42,6 +43,7 @@ use crate::news::News;
 use crate::output::Output;
 use crate::pending::{PendingOperatorCall, PendingRead, PendingWrite, RequestId, ServerRequest};
 use crate::pool_kind::PoolKind;
+use crate::problems::Problems;
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
@@ -63,6 +65,7 @@ pub struct Agent {
     backlog: identity::Backlog,
     events: UserEvents,
     tokens: Tokens,
+    problems: Problems,
     news: News,
     /// The local views of a client agent.
     lookups: Lookups,
@@ -135,6 +138,7 @@ impl Agent {
             claims: Claims::default(),
             events: UserEvents::default(),
             tokens: Tokens::default(),
+            problems: Problems::default(),
             news,
             lookups: Lookups::default(),
             shared_queries: SharedQueries::default(),
@@ -277,7 +281,11 @@ impl Agent {
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
         let role = match &self.server {
             Some(server) => server.poll_timeout(),
-            None => self.lookups.poll_timeout().min(self.shared_queries.poll_timeout()),
+            None => self
+                .lookups
+                .poll_timeout()
+                .min(self.shared_queries.poll_timeout())
+                .min(self.tokens.poll_timeout(&self.cx)),
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
         let pools = pools.min(self.claims.poll_timeout());
@@ -355,17 +363,25 @@ impl Agent {
         }
         if self.server.is_none() {
             self.lookups.advance(&mut self.cx, (&self.membership, self.local.services()));
+            self.tokens.advance(&mut self.cx);
             any |= self.cx.has_call_result();
         }
         any
     }
 
-    /// Announces in the member tags what has changed about this server.
+    /// Announces in the member tags what has changed about this agent.
     fn announce(&mut self) {
         if let Some(server) = &mut self.server {
             let leaves = self.leave.as_ref().is_some_and(Leave::is_permanent);
             server.announce(&mut self.cx, &mut self.membership, leaves);
             self.news.follow(&self.cx, server, &mut self.membership, &mut self.local);
+        } else if self.leave.is_none() {
+            self.problems.announce(
+                &self.cx,
+                &mut self.membership,
+                self.local.services(),
+                &self.tokens,
+            );
         }
     }
 
@@ -451,14 +467,6 @@ impl Agent {
         self.cx.finish(id, result);
     }
 
-    fn stats(&self) -> Reply {
-        let Self { cx, membership, local, server, news, .. } = self;
-        let views = self.lookups.stats(cx.now());
-        let stats =
-            stats::with_members(cx, membership, server.as_deref(), local.services(), (news, views));
-        Reply::Stats(Box::new(Stats { findings: self.findings(), ..stats }))
-    }
-
     fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
         let misses_servers = || match &self.server {
             Some(server) => server.misses_servers(&self.cx),
@@ -516,11 +524,13 @@ impl Agent {
             (rpc::Call::Meet(meeting), _) => {
                 self.copies.on_call(cx, &mut self.local, peer, &meeting)
             }
+            (rpc::Call::Findings(node), _) if node != cx.config().name => Err(RpcError::Denied),
+            (rpc::Call::Findings(_), _) => Ok(rpc::Reply::Findings(self.announced_findings())),
             (rpc::Call::Identify, Some(_)) => Ok(membership.identity(self.news.evictions(cx))),
             (call, Some(server)) => return server.on_call(cx, membership, (id, peer), call),
             (_, None) => Err(RpcError::Denied),
         };
-        cx.push(Output::Respond { to: id, result });
+        self.cx.push(Output::Respond { to: id, result });
     }
 
     /// A call to another agent has ended.
@@ -551,6 +561,8 @@ impl Agent {
                     .map_err(|it| cx.client_error(&target, it));
                 self.tokens.on_response(cx, question, response);
             }
+            (Origin::TokenWatch(it), _) => self.tokens.on_watched(cx, it, result),
+            (Origin::Findings(name), _) => self.problems.on_reply(&name, result.ok()),
             (Origin::Sync(id), _) => {
                 match &result {
                     Ok(rpc::Reply::Committed(all)) if let [Ok(it)] = &all[..] => {

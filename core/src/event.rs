@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use tribune_api::diagnosis::Finding;
 use tribune_base::id::{Index, ServerId, Term};
+use tribune_base::secret::Digest;
 use tribune_raft::{Change, Role};
 use tribune_state::Format;
 
@@ -156,6 +157,8 @@ pub enum Event {
     },
     /// Something has happened that operators should know at once. The diagnosis shows it too while it lasts.
     Found(Box<Finding>),
+    /// A token, or the anonymous one, may no longer permit what it did. The shell drops the answers that it keeps for it.
+    TokenChanged(Option<Digest>),
     /// The disk has space again.
     Space,
     /// An event about local services and checks.

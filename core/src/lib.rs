@@ -67,6 +67,7 @@ mod news;
 pub mod output;
 mod pending;
 mod pool_kind;
+mod problems;
 mod render;
 mod reply;
 pub mod request;

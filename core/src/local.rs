@@ -50,6 +50,7 @@ impl LocalSync {
     pub(crate) fn new(config: &Config, registered: Registered, seed: u64, now: Instant) -> Self {
         let (files, services, checks) = registered;
         let mut local = LocalServices::new(config.agent.clone(), seed, now);
+        local.hide_aliased_output(now, config.context.acl.is_on());
         local.restore(now, files, services, checks);
         Self {
             services: local,
@@ -132,6 +133,7 @@ impl LocalSync {
     /// The agent has other tokens or settings. Returns the change that saves them.
     pub(crate) fn on_tokens_changed(&mut self, cx: &Cx) -> ChangeSeq {
         let settings = cx.acl();
+        self.services.hide_aliased_output(cx.now(), settings.is_on());
         let mut files = vec![(Settings::CLOSED_FILE, settings.is_closed().then(Bytes::new))];
         files.extend(
             settings
@@ -297,6 +299,8 @@ impl LocalSync {
             | Reply::Exchange { .. }
             | Reply::Identity(_)
             | Reply::Run(_)
+            | Reply::Tokens(_)
+            | Reply::Findings(_)
             | Reply::GossipKeys(_)
             | Reply::Delivery(_)
             | Reply::ClusterKeys(_)

@@ -8,6 +8,8 @@
 //! | [`Sync`](Call::Sync) | the agent of the node | no | control | the outcome |
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
 //! | [`Poll`](Call::Poll) | agents of this datacenter | yes | bulk | the updates of its views |
+//! | [`WatchTokens`](Call::WatchTokens) | agents of this datacenter | yes | bulk | the tokens that may have changed |
+//! | [`Findings`](Call::Findings) | servers of this cluster | yes | bulk | the problems of the client agent |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
 //! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
@@ -29,6 +31,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_acl::ClusterKey;
+use tribune_api::diagnosis::Finding;
 use tribune_api::dns::ForwardedQuestion;
 use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
@@ -155,6 +158,13 @@ pub enum Call {
     /// Return the keys of a pool, if most voters use them. The caller names the first id of its cluster.
     #[n(29)]
     GossipKeys(#[n(0)] PoolKind, #[n(1)] Option<ClusterId>),
+    /// Waits until one of these tokens has another [version](tribune_api::acl::internal::TokenRules::version_of). It
+    /// replaces the caller's earlier watch.
+    #[n(30)]
+    WatchTokens(#[n(0)] Vec<(Option<Digest>, u64)>),
+    /// Asks the client agent with this name for the problems that it has announced.
+    #[n(31)]
+    Findings(#[n(0)] String),
     /// Return the operation of a keyring query that this server has sent to a pool.
     #[n(21)]
     Keyring {
@@ -326,6 +336,12 @@ pub enum Reply {
     /// Of [`Call::GossipKeys`], the primary one first.
     #[n(29)]
     GossipKeys(#[n(0)] Vec<Secret>),
+    /// Of [`Call::WatchTokens`].
+    #[n(30)]
+    Tokens(#[n(0)] Vec<Option<Digest>>),
+    /// Of [`Call::Findings`].
+    #[n(31)]
+    Findings(#[n(0)] Vec<Finding>),
     /// Of [`Call::Keyring`].
     #[n(21)]
     Keyring(#[n(0)] KeyringOperation),
@@ -453,6 +469,8 @@ impl Call {
             Self::Forward(_)
             | Self::ReadNode(..)
             | Self::Poll(_)
+            | Self::WatchTokens(_)
+            | Self::Findings(_)
             | Self::Meet(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
@@ -473,6 +491,8 @@ impl Call {
             Self::Propose(_) | Self::Sync { .. } => false,
             Self::ReadNode(..)
             | Self::Poll(_)
+            | Self::WatchTokens(_)
+            | Self::Findings(_)
             | Self::Exchange { .. }
             | Self::Leave { .. }
             | Self::ClusterKey

@@ -20,6 +20,7 @@ mod operator;
 mod publisher;
 mod read;
 mod replica;
+mod token_watches;
 mod write;
 
 use std::sync::Arc;
@@ -56,6 +57,7 @@ use lock::LockWaits;
 use publisher::Publisher;
 use read::Reads;
 use replica::Replica;
+use token_watches::TokenWatches;
 use write::Writes;
 
 /// The components that only a server has.
@@ -65,6 +67,7 @@ pub(crate) struct Server {
     replica: Replica,
     reads: Reads,
     publisher: Publisher,
+    token_watches: TokenWatches,
     writes: Writes,
     locks: LockWaits,
     discovery: Discovery,
@@ -93,6 +96,7 @@ impl Server {
             replica: Replica::new(store, applied),
             reads: Reads::new(cx.config()),
             publisher: Publisher::default(),
+            token_watches: TokenWatches::default(),
             writes: Writes::default(),
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
@@ -119,6 +123,7 @@ impl Server {
             Input::ConnectionClosed { connection } => {
                 writes.on_connection_closed(connection);
                 self.publisher.remove(connection);
+                self.token_watches.remove(connection);
             }
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
             Input::Probed(id, result) => consensus.on_probed(cx, id, result),
@@ -211,7 +216,10 @@ impl Server {
         let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
         let discovery = self.discovery.poll_timeout();
         let clients = self.reads.poll_timeout(&self.consensus).min(self.locks.poll_timeout());
-        let clients = clients.min(self.publisher.poll_timeout()).min(self.writes.poll_timeout());
+        let clients = clients
+            .min(self.publisher.poll_timeout())
+            .min(self.token_watches.poll_timeout())
+            .min(self.writes.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
 
@@ -285,6 +293,7 @@ impl Server {
         self.reads.restart_outdated(cx, &self.replica);
         self.locks.recheck();
         self.publisher.recheck();
+        self.token_watches.recheck();
     }
 
     /// The wall clock was set, so tokens expire at other moments.
@@ -345,6 +354,10 @@ impl Server {
                 cx.push(Output::Respond { to: id, result });
             }
             Call::Poll(poll) => self.publisher.on_poll(cx, id, *poll),
+            Call::WatchTokens(versions) => {
+                let state = self.is_recent(cx).then(|| self.replica.view());
+                self.token_watches.on_call(cx, state, id, versions);
+            }
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
             Call::ClusterKey => {
                 let keys = cx.security().cluster_keys.0.to_vec();
@@ -353,7 +366,11 @@ impl Server {
             Call::GossipKeys(pool, origin) => {
                 self.contact.on_call(cx, (membership, consensus), (id, peer), (pool, origin));
             }
-            Call::Exchange { .. } | Call::Keyring { .. } | Call::Identify | Call::Meet(_) => {
+            Call::Exchange { .. }
+            | Call::Keyring { .. }
+            | Call::Identify
+            | Call::Meet(_)
+            | Call::Findings(_) => {
                 unreachable!("the agent answers {call:?}")
             }
         }
@@ -410,6 +427,8 @@ impl Server {
             }
             Origin::Client(_)
             | Origin::Token(_)
+            | Origin::TokenWatch(_)
+            | Origin::Findings(_)
             | Origin::Sync(_)
             | Origin::ReadCatalog(_)
             | Origin::Poll(_)
@@ -422,10 +441,14 @@ impl Server {
         }
     }
 
-    /// Sends the queued proposals to the leader, and the updates of their views to client agents.
+    /// Sends the queued proposals to the leader, and the changes of their views and tokens to client agents.
     pub(crate) fn send_queued(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
         self.publisher.advance(cx, &self.consensus, &self.replica);
+        if self.token_watches.poll_timeout() <= cx.now() {
+            let state = self.is_recent(cx).then(|| self.replica.view());
+            self.token_watches.run_slice(cx, state);
+        }
     }
 
     /// The next output of Raft.

@@ -244,6 +244,8 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("cluster key", Call::ClusterKey),
         ("leave", Call::Leave { server: ServerId(2), cluster: Some(ClusterId(8)) }),
         ("identify", Call::Identify),
+        ("watch tokens", Call::WatchTokens(vec![(Some(Secret("t").digest()), 7), (None, 0)])),
+        ("ask for findings", Call::Findings("c1".into())),
         ("meet", Call::Meet(Box::default())),
         ("ask for gossip keys", Call::GossipKeys(PoolKind::Lan, Some(ClusterId(8)))),
         ("keyring of the LAN pool", Call::Keyring { pool: PoolKind::Lan, query: 7 }),

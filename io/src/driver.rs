@@ -606,6 +606,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 });
             }
             Output::Recovered => self.delete(PEERS.to_owned()),
+            Output::Event(Event::TokenChanged(token)) => self.handle.shared().edge.forget(token),
             Output::Event(event) => {
                 if event == Event::LogRepaired {
                     self.delete(format!("raft/wal/{}", wal::INCOMPLETE));

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use tokio::time::{self, Instant};
+use tribune_base::secret::RedactedUrl;
 use tribune_base::time::Duration;
 use tribune_local::definition::Tls;
 use url::Url;
@@ -49,12 +50,12 @@ pub struct Response {
 
 /// Why a request has no response.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{verb} {url:?}: {reason}")]
+#[error("{verb} {:?}: {reason}", url.to_string())]
 pub struct Error {
     /// The method in the form `Get`.
     verb: String,
     /// The URL of the request, or the location of its last redirection.
-    url: String,
+    url: RedactedUrl,
     /// What has happened.
     pub reason: String,
 }
@@ -77,7 +78,11 @@ impl Request {
         let mut url = self.url.clone();
         self.follow(connector, &mut url, Instant::now() + timeout).await.map_err(|reason| {
             let (first, rest) = self.method.split_at_checked(1).unwrap_or((&self.method, ""));
-            Error { verb: first.to_ascii_uppercase() + &rest.to_ascii_lowercase(), url, reason }
+            Error {
+                verb: first.to_ascii_uppercase() + &rest.to_ascii_lowercase(),
+                url: RedactedUrl::new(&url),
+                reason,
+            }
         })
     }
 
@@ -126,6 +131,7 @@ impl Response {
     /// Describes the response to `request`, like the output of a check.
     pub fn summary(&self, request: &Request) -> String {
         let (Self { status, reason, body }, Request { method, url, .. }) = (self, request);
+        let url = RedactedUrl::new(url);
         format!("HTTP {method} {url}: {} {reason} Output: {body}", status.as_u16())
     }
 }

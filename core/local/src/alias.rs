@@ -15,7 +15,7 @@ use crate::table::Tables;
 ///
 /// If the target has alias checks itself, the function visits their targets too, each one once. If the status
 /// of an alias counted instead, two aliases of each other would stay critical forever.
-pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
+pub(crate) fn outcome(tables: &Tables, service: &str, hides_output: bool) -> CheckOutcome {
     if !service.is_empty() && !tables.services.contains_key(service) {
         return missing(&tables.node.name, service);
     }
@@ -33,7 +33,11 @@ pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
             found.push(&check.row);
         }
     }
-    worst(&found)
+    let outcome = worst(&found);
+    if hides_output && outcome.status != Status::Passing {
+        return CheckOutcome { output: "An aliased check is failing.".to_owned(), ..outcome };
+    }
+    outcome
 }
 
 /// The result of an alias check whose target has these checks.

@@ -43,6 +43,8 @@ pub struct LocalServices {
     issued: RunId,
     /// Whether the status of alias checks must be computed again.
     aliases_stale: bool,
+    /// See [`Self::hide_aliased_output`].
+    hides_aliased_output: bool,
     /// When to search for services that were critical for too long.
     reap_due: Instant,
 
@@ -79,6 +81,7 @@ impl LocalServices {
             runs: BTreeMap::new(),
             issued: RunId::default(),
             aliases_stale: false,
+            hides_aliased_output: false,
             reap_due: now + config.reap_interval,
             registrar: container::Registrar::new(&config, now),
             is_restoring: false,
@@ -116,6 +119,13 @@ impl LocalServices {
     /// Sets the number of agents in the cluster. With more agents, each compares less often.
     pub fn set_member_count(&mut self, now: Instant, count: usize) {
         self.sync.set_member_count(count);
+        self.finish(now);
+    }
+
+    /// Sets whether the aliases that clients have registered copy only the status of their target. With access control,
+    /// the readers of an alias may lack the permission for that target.
+    pub fn hide_aliased_output(&mut self, now: Instant, hides: bool) {
+        (self.hides_aliased_output, self.aliases_stale) = (hides, true);
         self.finish(now);
     }
 
@@ -336,9 +346,10 @@ impl LocalServices {
         for id in self.tables.aliases().cloned().collect::<Vec<_>>() {
             let check = &self.tables.checks[&id];
             let CheckSource::Alias(service) = &check.source else { continue };
+            let is_hidden = self.hides_aliased_output && check.origin != Origin::Config;
             let outcome = outcomes
-                .entry(service.clone())
-                .or_insert_with(|| alias::outcome(&self.tables, service));
+                .entry((service.clone(), is_hidden))
+                .or_insert_with(|| alias::outcome(&self.tables, service, is_hidden));
             let output = truncate(&outcome.output, check.output_max);
             self.observe(now, &id, CheckOutcome { status: outcome.status, output });
         }

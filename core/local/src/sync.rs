@@ -9,6 +9,7 @@ mod compare;
 
 use std::collections::BTreeMap;
 
+use tribune_base::bug;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 
@@ -26,6 +27,8 @@ pub(crate) enum Key {
     Service(String),
     /// A check, by id.
     Check(String),
+    /// The status and output of a check whose registration was refused. The catalog may have an earlier one.
+    Health(String),
 }
 
 /// The rows to send to the catalog, and the exchange in progress.
@@ -34,6 +37,8 @@ pub(crate) struct Sync {
     rng: Rng,
     /// The rows to send, each with its first change that the catalog does not have.
     dirty: BTreeMap<Key, ChangeSeq>,
+    /// The rows that the servers have refused and that still differ, each with the reason.
+    refused: BTreeMap<Key, String>,
     exchange: Exchange,
     issued: SyncId,
     /// When the next full comparison is due.
@@ -70,6 +75,7 @@ impl Sync {
         Self {
             rng: Rng::stream(seed, "agent.sync"),
             dirty: BTreeMap::new(),
+            refused: BTreeMap::new(),
             exchange: Exchange::Idle,
             issued: SyncId::default(),
             full_due: now,
@@ -177,6 +183,30 @@ impl Sync {
         };
         assert!(asked == id, "completed {id:?} instead of {asked:?}");
         sent.into_iter().map(|it| it.into_keys().collect()).collect()
+    }
+
+    /// Records that the servers have refused these rows, and tries them again soon. Returns whether that is news.
+    pub(crate) fn refuse(
+        &mut self,
+        now: Instant,
+        keys: &[Key],
+        reason: &str,
+        config: &Config,
+    ) -> bool {
+        let pause = self.rng.jitter(config.sync_retry * scale(self.member_count));
+        self.full_due = self.full_due.min(now + pause);
+        let is_new = keys.iter().any(|it| self.refused.get(it).is_none_or(|it| it != reason));
+        self.refused.extend(keys.iter().map(|it| (it.clone(), reason.to_owned())));
+        is_new
+    }
+
+    /// Forgets the refusals of the rows that the catalog now has as the agent does.
+    pub(crate) fn forget_refusals(&mut self, is_equal: impl Fn(&Key) -> bool) {
+        self.refused.retain(|it, _| !is_equal(it) || bug!(A22));
+    }
+
+    pub(crate) const fn refused(&self) -> &BTreeMap<Key, String> {
+        &self.refused
     }
 
     /// Records that the node with this name in the catalog is another one. Until that changes, only the row

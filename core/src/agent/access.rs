@@ -74,6 +74,9 @@ impl Agent {
         if new.is_closed() && !new.is_explicit && !self.cx.acl().is_closed() {
             self.cx.event(Event::AclAdopted);
         }
+        if self.server.is_none() && new.is_on() && !self.cx.acl().is_on() {
+            self.cx.event(Event::TokenChanged(None));
+        }
         *self.cx.acl_mut() = new;
         self.local.on_tokens_changed(&self.cx);
         if let Some(server) = &mut self.server {

@@ -13,6 +13,9 @@ impl Agent {
     /// Forwards a request that may block for `wait`.
     pub(super) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
         let Self { cx, membership, server, shared_queries, lookups, .. } = self;
+        if server.is_none() {
+            self.tokens.on_forward(cx, &forward.request);
+        }
         // The client of a question that no view answers learns at once that the servers are gone.
         if lookups.is_cut_off()
             && matches!(forward.request, Request::Dns(_))

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use tribune_api::diagnosis::Finding;
 use tribune_base::id::ClusterId;
 use tribune_gossip::Sighting;
 
@@ -117,14 +116,6 @@ impl Agent {
             }
         }
         copies.may_act()
-    }
-
-    /// The problems that only the components of this agent know.
-    pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut findings = self.home.findings(&self.cx, &self.membership);
-        findings.extend(self.copies.finding(self.cx.now()));
-        findings.extend(self.server.iter().flat_map(|it| it.findings(&self.cx)));
-        findings
     }
 }
 

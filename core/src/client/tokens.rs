@@ -1,4 +1,7 @@
-//! What a client agent knows about tokens. It needs their rules only for the endpoints that it answers itself.
+//! What a client agent knows about tokens. It needs their rules for the endpoints that it answers itself, and to learn
+//! when it must no longer repeat their earlier answers. `watch` keeps that knowledge current.
+
+mod watch;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,9 @@ use tribune_base::cbor;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
 
+use self::watch::Watch;
 use crate::cx::Cx;
+use crate::event::Event;
 use crate::pending::{Pending, RequestId};
 use crate::reply::Restart;
 use crate::rpc::calls::{Origin, Target};
@@ -26,6 +31,7 @@ pub(crate) struct Tokens {
     is_enforced: Option<bool>,
     /// Invariant: the sum of all [`Known::len`].
     len: usize,
+    watch: Watch,
 }
 
 #[derive(Debug)]
@@ -34,6 +40,7 @@ struct Known {
     /// When the question was sent.
     asked: Instant,
     expires: Option<WallTime>,
+    version: u64,
     /// An estimate of the memory for its permissions, in bytes.
     len: usize,
 }
@@ -41,7 +48,8 @@ struct Known {
 /// A question to the servers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Question {
-    pub(crate) client: RequestId,
+    /// `None`: no request waits for the answer.
+    pub(crate) client: Option<RequestId>,
     token: Option<Digest>,
     asked: Instant,
 }
@@ -51,23 +59,16 @@ impl Tokens {
     pub(crate) fn resolve(&self, cx: &mut Cx, client: RequestId, token: Option<Digest>) {
         let asked = cx.now();
         if let Some(known) = self.known.get(&token).filter(|it| asked < it.asked + VALID) {
-            return reply(cx, client, Ok(known.caller.clone()));
+            return reply(cx, client, Ok(resolved(known.caller.clone())));
         }
         let fallback = self.fallback(cx, token);
         if !cx.directory.knows_own_server() {
-            return reply(cx, client, fallback.ok_or(Error::NoServers));
+            return reply(cx, client, fallback.map(resolved).ok_or(Error::NoServers));
         }
-        let request = Request::Http(TokenRules::request(&cx.config().name, token));
-        let call = Call::Forward(Forward { request, recipient: Recipient::AnyServer });
         let deadline =
             asked + if fallback.is_some() { FALLBACK_AFTER } else { cx.config().hold_max };
         cx.pending.wait(client, Pending::Forwarded, Instant::NEVER);
-        cx.call(
-            call,
-            Target::AnyServer,
-            Origin::Token(Question { client, token, asked }),
-            deadline,
-        );
+        Question { client: Some(client), token, asked }.send(cx, Target::AnyServer, deadline);
     }
 
     /// A server has answered, or the call has failed.
@@ -77,60 +78,76 @@ impl Tokens {
         question: Question,
         response: Result<Response, Error>,
     ) {
-        let asked = question.asked;
-        let caller = match response {
-            Ok(Response { status: 200, body, .. })
-                if let Ok(rules) = cbor::decode::<TokenRules>(&body) =>
-            {
+        let Question { client, token, asked } = question;
+        let result = response.and_then(|it| self.learn(cx, token, asked, &it));
+        let Some(client) = client else { return self.watch.on_answer(cx, token, &result) };
+        let result = match result {
+            // A server that limits requests is not down. Otherwise a flood would revive a deleted token.
+            Ok(Restart::Resolved(_)) | Err(Error::UnknownToken | Error::Overloaded) => result,
+            unconfirmed => self.fallback(cx, token).map_or(unconfirmed, |it| Ok(resolved(it))),
+        };
+        if cx.pending.take(client).is_some() {
+            reply(cx, client, result);
+        }
+    }
+
+    /// Records the answer to a question that was sent at `asked`, unless it is provisional.
+    fn learn(
+        &mut self,
+        cx: &mut Cx,
+        token: Option<Digest>,
+        asked: Instant,
+        response: &Response,
+    ) -> Result<Restart, Error> {
+        let known = match response.status {
+            200 if let Ok(rules) = cbor::decode::<TokenRules>(&response.body) => {
                 if rules.is_provisional {
-                    let cached =
-                        self.fallback(cx, question.token).map(|it| Restart::Resolved(it.into()));
-                    if cx.pending.take(question.client).is_some() {
-                        cx.reply(
-                            question.client,
-                            cached.unwrap_or_else(|| Restart::Provisional(rules.caller().into())),
-                        );
-                    }
-                    return;
+                    return Ok(Restart::Provisional(rules.caller().into()));
                 }
                 self.is_enforced = Some(!rules.is_permissive);
-                let (caller, expires, len) = (rules.caller(), rules.expires, 2 * body.len());
-                Ok(self.remember(cx, question.token, Known { caller, asked, expires, len }))
+                let TokenRules { expires, version, .. } = rules;
+                Known {
+                    caller: rules.caller(),
+                    asked,
+                    expires,
+                    version,
+                    len: 2 * response.body.len(),
+                }
             }
-            Ok(it) if it.status == Error::NoAcl.status() => {
+            it if it == Error::NoAcl.status() => {
                 self.is_enforced = Some(false);
-                let known = Known { caller: Caller::UNRESTRICTED, asked, expires: None, len: 0 };
-                Ok(self.remember(cx, question.token, known))
+                Known { caller: Caller::UNRESTRICTED, asked, expires: None, version: 0, len: 0 }
             }
-            Ok(it) if it.status == Error::UnknownToken.status() => {
-                self.forget(question.token);
-                Err(Error::UnknownToken)
+            it if it == Error::UnknownToken.status() => {
+                self.forget(cx, token);
+                return Err(Error::UnknownToken);
             }
-            // A server that limits requests is not down. Otherwise a flood would revive a deleted token.
-            Ok(_) | Err(Error::Overloaded) => Err(Error::Overloaded),
-            Err(error) => self.fallback(cx, question.token).ok_or(error),
+            _ => return Err(Error::Overloaded),
         };
-        if cx.pending.take(question.client).is_some() {
-            reply(cx, question.client, caller);
-        }
+        let caller = known.caller.clone();
+        self.remember(cx, token, known);
+        Ok(resolved(caller))
     }
 
     /// The oldest answers give way, if there are too many or their rules are too large.
-    fn remember(&mut self, cx: &Cx, token: Option<Digest>, known: Known) -> Caller {
-        let (caller, len_max) = (known.caller.clone(), cx.config().context.state_max / 4);
-        self.forget(token);
-        self.len += known.len;
+    fn remember(&mut self, cx: &mut Cx, token: Option<Digest>, known: Known) {
+        let (old, len_max) = (self.known.remove(&token), cx.config().context.state_max / 4);
+        if old.as_ref().is_some_and(|it| it.caller != known.caller) {
+            cx.event(Event::TokenChanged(token));
+        }
+        self.watch.is_outdated |= old.as_ref().is_none_or(|it| it.version != known.version);
+        self.len = self.len + known.len - old.map_or(0, |it| it.len);
         while (KNOWN_MAX <= self.known.len() || len_max.max(LEN_MIN) < self.len)
             && let Some((&oldest, _)) = self.known.iter().min_by_key(|it| it.1.asked)
         {
-            self.forget(oldest);
+            self.forget(cx, oldest);
         }
         self.known.insert(token, known);
-        caller
     }
 
-    fn forget(&mut self, token: Option<Digest>) {
+    fn forget(&mut self, cx: &mut Cx, token: Option<Digest>) {
         self.len -= self.known.remove(&token).map_or(0, |it| it.len);
+        cx.event(Event::TokenChanged(token));
     }
 
     /// The caller while no server answers.
@@ -153,8 +170,20 @@ impl Tokens {
     }
 }
 
-fn reply(cx: &mut Cx, client: RequestId, caller: Result<Caller, Error>) {
-    let caller = caller.map_err(|error| {
+impl Question {
+    fn send(self, cx: &mut Cx, target: Target, deadline: Instant) {
+        let request = Request::Http(TokenRules::request(&cx.config().name, self.token));
+        let call = Call::Forward(Forward { request, recipient: Recipient::AnyServer });
+        cx.call(call, target, Origin::Token(self), deadline);
+    }
+}
+
+fn resolved(caller: Caller) -> Restart {
+    Restart::Resolved(caller.into())
+}
+
+fn reply(cx: &mut Cx, client: RequestId, result: Result<Restart, Error>) {
+    let result = result.map_err(|error| {
         let error = cx.cause(error);
         if matches!(error, Error::NoServers | Error::NoClusterLeader) {
             Error::Unverified(error.into())
@@ -162,7 +191,7 @@ fn reply(cx: &mut Cx, client: RequestId, caller: Result<Caller, Error>) {
             error
         }
     });
-    cx.finish(client, caller.map(|it| Restart::Resolved(it.into())));
+    cx.finish(client, result);
 }
 
 /// How long an answer is used. A revocation takes effect within a second.
@@ -171,7 +200,7 @@ const VALID: Duration = Duration::from_millis(900);
 /// How long a request waits for the servers if the down policy has an answer for it.
 const FALLBACK_AFTER: Duration = Duration::from_secs(2);
 
-const KNOWN_MAX: usize = 4_096;
+pub(crate) const KNOWN_MAX: usize = 4_096;
 
 /// The rules of all tokens may take a quarter of the quota that a server would have here, or at least this.
 const LEN_MIN: usize = 4 << 20;

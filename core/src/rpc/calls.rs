@@ -85,8 +85,12 @@ pub(crate) enum Origin {
     Client(RequestId),
     /// A client whose prepared query found nothing in this datacenter.
     Failover(RequestId),
-    /// A client of this client agent, whose token a server looks up.
+    /// This client agent, for which a server looks up a token.
     Token(tokens::Question),
+    /// This client agent, with the number of its watch of tokens.
+    TokenWatch(u64),
+    /// This server, which asks the client agent with this name for its problems.
+    Findings(Arc<str>),
     /// The leader's copy of the primary datacenter's tokens and policies.
     AclReplication(Term),
     /// The leader's copy of another datacenter's keys.
@@ -494,13 +498,15 @@ impl Origin {
     const fn client(&self) -> Option<RequestId> {
         match self {
             Self::Client(id) | Self::Failover(id) | Self::ClusterKeys(id) => Some(*id),
-            Self::Token(question) => Some(question.client),
+            Self::Token(question) => question.client,
             Self::AclReplication(_)
             | Self::KvReplication { .. }
             | Self::Proposals { .. }
             | Self::Sync(_)
             | Self::ReadCatalog(_)
             | Self::Poll(_)
+            | Self::TokenWatch(_)
+            | Self::Findings(_)
             | Self::Exchange(..)
             | Self::Keyring(..)
             | Self::Claim(_)

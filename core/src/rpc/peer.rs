@@ -136,6 +136,8 @@ impl Call {
             Self::Keyring { pool: PoolKind::Lan, .. } => ("Keyring, LAN", Agents, Servers),
             Self::Keyring { pool: PoolKind::Wan, .. } => ("Keyring, WAN", AllServers, AllServers),
             Self::Poll(_) => ("Poll", Agents, Servers),
+            Self::WatchTokens(_) => ("WatchTokens", Agents, Servers),
+            Self::Findings(node) => ("Findings", Servers, Node(&**node)),
             Self::Identify => ("Identify", Agents, Servers),
             Self::Meet(meeting) => match &meeting.node {
                 Some(node) => ("Meet a client agent", Agents, Node(&**node)),

@@ -1,6 +1,7 @@
 //! Decides when an agent changes its cluster keys or renews its certificate. The shell has the random numbers,
 //! the signatures and the files for that. [`trust`](tribune_state::trust) describes the protocol.
 
+use tribune_base::backoff::Backoff;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Snapshot;
@@ -102,7 +103,8 @@ pub fn is_ahead(expires: WallTime, now: WallTime) -> bool {
 
 /// The pause after this number of consecutive attempts.
 pub fn retry_pause(attempts: u32) -> Duration {
-    (Duration::from_millis(100) * (1 << attempts.min(10))).min(Duration::from_secs(30))
+    Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) }
+        .pause(attempts.saturating_add(1))
 }
 
 #[cfg(test)]

@@ -296,8 +296,8 @@ impl Leadership {
     }
 
     /// The replications that are paused.
-    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
-        self.replication.findings().chain(self.acl.finding())
+    pub(super) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
+        self.replication.findings(cx).chain(self.acl.finding(cx))
     }
 
     /// The health of the servers.

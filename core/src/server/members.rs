@@ -3,6 +3,7 @@
 use tribune_api::diagnosis::Finding;
 use tribune_api::keyring::KeyringResult;
 use tribune_base::id::ServerId;
+use tribune_base::secret::Digest;
 use tribune_gossip::{Change, Member, MemberEvent};
 
 use super::Server;
@@ -108,6 +109,13 @@ impl Server {
     /// The problems that only the components of this server know.
     pub(crate) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
         let own = [self.contact.finding(cx, &self.consensus), self.bootstrap.finding(cx)];
-        own.into_iter().flatten().chain(self.leadership.iter().flat_map(Leadership::findings))
+        own.into_iter().flatten().chain(self.leadership.iter().flat_map(|it| it.findings(cx)))
+    }
+
+    /// Whether a recent state shows that this token is not valid.
+    pub(crate) fn refuses_token(&self, cx: &Cx, token: Digest) -> bool {
+        self.is_recent(cx)
+            && self.replica.view().has_acl()
+            && self.replica.caller(cx, Some(token)).is_none()
     }
 }

@@ -4,11 +4,15 @@ use bytes::Bytes;
 use tribune_acl::{Access, Caller, Needs, Resource};
 use tribune_api::error::Error;
 use tribune_api::limits::Limit;
+use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
 use tribune_base::secret::Digest;
+use tribune_state::catalog::{Row, RowName};
 use tribune_state::entry::Envelope;
 use tribune_state::receipt::Fate;
-use tribune_state::{Applied, Command, Entry, Permit, Snapshot, Store, acl, catalog};
+use tribune_state::{
+    Applied, Check, Command, Entry, Permit, Registration, Service, Snapshot, Store, acl, catalog,
+};
 
 use crate::cx::Cx;
 use crate::rpc::{RpcError, SyncCaller};
@@ -93,9 +97,40 @@ impl Replica {
             let caller = self.caller(cx, sync.tokens.commands.get(n).copied().flatten());
             if let Err(error) = caller.ok_or(Error::UnknownToken).and_then(|it| cx.check(&it, list))
             {
-                *command = acl::Command::Refuse(error.to_string()).into();
+                let update =
+                    self.health_update(command, &sync.node).filter(|_| owns_node && !bug!(A17));
+                *command = update
+                    .map_or_else(|| acl::Command::Refuse(error.to_string()).into(), Command::from);
             }
         }
+    }
+
+    /// Reduces a registration to the status and output of checks that the catalog has. The agent of `node` may write
+    /// these without the token of their service, which can end. `None`: the registration asks for more.
+    fn health_update(&self, command: &Command, node: &str) -> Option<Registration> {
+        let Command::Catalog(catalog::Command::Register(wanted)) = command else { return None };
+        let rows = self.view().all();
+        rows.node(node).1.filter(|it| wanted.node == node && it.id == wanted.id)?;
+        let is_stored = |new: &Service| {
+            let row =
+                rows.catalog_row(&RowName::Service { node: node.to_owned(), id: new.id.clone() });
+            matches!(row, Some(Row::Service { service, .. }) if service.same(new))
+        };
+        let updated = |new: &Check| {
+            let name = RowName::Check { node: node.to_owned(), id: new.id.clone() };
+            let Row::Check(old) = rows.catalog_row(&name)? else { return None };
+            // After a refusal, the agent sends each check alone, and only for its health.
+            let is_same = wanted.services.is_empty()
+                || (&old.name, &old.notes, &old.kind) == (&new.name, &new.notes, &new.kind);
+            (is_same && old.service_id == new.service_id).then(|| Check {
+                status: new.status,
+                output: new.output.clone(),
+                ..Check::clone(&old)
+            })
+        };
+        let checks = wanted.checks.iter().map(updated).collect::<Option<_>>()?;
+        let update = Registration { services: Vec::new(), checks, ..Registration::clone(wanted) };
+        wanted.services.iter().all(is_stored).then_some(update)
     }
 
     /// The last applied entry.

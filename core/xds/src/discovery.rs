@@ -12,9 +12,10 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
+use crate::name::{self, Name};
 use crate::request::Request;
 use crate::session::Session;
-use crate::source::{Query, QueryId, Reading};
+use crate::source::{Query, QueryId, Reading, Selection};
 use crate::status;
 
 /// The streams of an agent, and the queries for them. After each call, drain [`poll_output`](Self::poll_output). The
@@ -206,6 +207,24 @@ impl Discovery {
     pub fn clients(&self) -> Vec<status::Client> {
         let status = |it: &Session| Some(it.status(&self.cx, &self.audiences.get(&it.token)?.0));
         self.sessions.values().filter_map(status).collect()
+    }
+
+    /// Like [`clients`](Self::clients), for a caller that may read only some services. Problems can name any service.
+    pub fn clients_for(&self, may_read: impl Fn(&str) -> bool) -> Vec<status::Client> {
+        let mut clients = self.clients();
+        for client in &mut clients {
+            client.problems.clear();
+            client.names.retain_mut(|it| {
+                it.problems.clear();
+                let name = name::parse(&it.name, &self.cx.zone);
+                name.is_ok_and(
+                    |(Name::Service(service) | Name::Exact(Selection { service, .. }))| {
+                        may_read(&service)
+                    },
+                )
+            });
+        }
+        clients
     }
 }
 

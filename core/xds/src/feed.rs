@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_base::backoff::Backoff;
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
@@ -100,10 +101,9 @@ impl Feed {
             }
         };
         let is_changed = self.error.as_ref() != Some(&text);
-        let pause = (PAUSE_MIN * (1 << self.failures.min(8))).min(PAUSE_MAX);
         (self.error, self.failures) = (Some(text), self.failures.saturating_add(1));
         // A short wait shows soon that the source answers again.
-        (self.next(pause, "1s"), is_changed)
+        (self.next(BACKOFF.pause(self.failures), "1s"), is_changed)
     }
 
     fn next(&self, pause: Duration, wait: &str) -> Next {
@@ -122,6 +122,4 @@ fn lacks_instances(answer: &Answer) -> bool {
     !critical.is_empty() && (answer.keeps_failed || !answer.has_leader && usable.is_empty())
 }
 
-/// The pause after a failure doubles within these bounds.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(5) };

@@ -240,9 +240,9 @@ pub(crate) fn execute(
     wait_max: Option<Duration>,
 ) -> Execution<'_> {
     match step {
-        Step::Submit(Call::Agent(AgentCall::Xds { list, pretty }, _)) => {
-            Execution::of(async move { Ok(xds::list(agent, list, pretty).into()) })
-        }
+        Step::Submit(Call::Agent(AgentCall::Xds { list, pretty }, caller)) => Execution::of(
+            async move { Ok(xds::list(agent, list, &caller.permissions, pretty).into()) },
+        ),
         Step::Submit(Call::Agent(mut call, caller)) => Execution::of(async move {
             if let Some(response) =
                 Box::pin(observation::answer(agent, &mut call, caller.token)).await?

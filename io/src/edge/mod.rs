@@ -19,6 +19,7 @@ pub mod xds;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use tribune_api::cached::Retraction;
+use tribune_base::secret::Digest;
 use tribune_core::request::dns::LastAnswers;
 
 /// What the edge keeps between requests.
@@ -43,6 +44,12 @@ impl Memory {
         if let Some(token) = retraction.token() {
             self.last_answers().forget(Some(token));
         }
+    }
+
+    /// Drops all answers for a token, or for the anonymous one.
+    pub(crate) fn forget(&self, token: Option<Digest>) {
+        self.responses.retract(&Retraction::of_token(token));
+        self.last_answers().forget(token);
     }
 
     fn last_answers(&self) -> MutexGuard<'_, LastAnswers> {

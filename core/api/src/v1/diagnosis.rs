@@ -30,6 +30,7 @@ pub use bridge::{BRIDGE_SESSION, COPY_MARK, SYNC_MARK};
 pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
+pub use own::engine_unreachable;
 
 /// The problems that an agent has found.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -185,7 +186,7 @@ impl Severity {
 }
 
 /// Joins the first names with commas, and counts the others.
-fn list(names: &[impl AsRef<str>]) -> String {
+pub fn list(names: &[impl AsRef<str>]) -> String {
     let first: Vec<_> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
     match names.len() - first.len() {
         0 => first.join(", "),

@@ -8,14 +8,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
+use tribune_acl::Permissions;
+use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::json::base64_decode;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Snapshot;
+use tribune_state::acl::ANONYMOUS;
 
+use crate::v1::acl::internal::TokenRules;
 use crate::v1::changes::LEN_MIN;
 use crate::wire::error::Error;
-use crate::wire::http::{Method, OwnedRequest, Response};
+use crate::wire::http::{FILTERED, Method, OwnedRequest, Response};
 use crate::wire::json::{Json, object};
 
 /// All keys with a prefix in the source datacenter.
@@ -181,6 +185,17 @@ pub fn listing(response: &Response) -> Result<Listing, String> {
         }
         _ => Err(error_text(response)),
     }
+}
+
+/// Whether a response may lack keys that the token may not read. A caller without a token is never told.
+pub fn may_hide_keys(response: &Response) -> bool {
+    response.accessor == Some(ANONYMOUS) || response.headers.iter().any(|it| it.0 == FILTERED)
+}
+
+/// Parses the response to [`TokenRules::request`].
+pub fn permissions(response: &Response) -> Result<Permissions, String> {
+    let rules = cbor::decode::<TokenRules>(&response.body).ok().filter(|_| response.status == 200);
+    Ok(rules.ok_or_else(|| error_text(response))?.caller().permissions)
 }
 
 /// The text of an error response.

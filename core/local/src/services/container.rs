@@ -120,7 +120,7 @@ impl LocalServices {
             Some(Key::Check(id)) => {
                 self.check(id).and_then(|it| self.tables.services.get(&it.service_id))
             }
-            Some(Key::Node) | None => None,
+            Some(Key::Node | Key::Health(_)) | None => None,
         };
         let Some(id) =
             service.filter(|it| it.origin == Origin::Container).map(|it| it.row.id.clone())

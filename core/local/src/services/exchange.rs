@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribune_base::time::Instant;
-use tribune_state::{Check, Command, Deregistration, Outcome, Reason, Registration};
+use tribune_state::{Check, Command, Deregistration, Outcome, Reason, Refusal, Registration};
 
 use super::LocalServices;
 use crate::output::{CatalogRows, Event, Output, SyncFailed, SyncId};
@@ -17,6 +17,8 @@ impl LocalServices {
         for (service, tags) in tags {
             self.adopt_tags(&service, tags);
         }
+        let differing: BTreeSet<_> = keys.iter().collect();
+        self.sync.forget_refusals(|it| !differing.contains(it));
         let spared = self.spared_rows(catalog);
         for key in keys.into_iter().filter(|it| !spared.contains(it)) {
             match &key {
@@ -26,7 +28,7 @@ impl LocalServices {
                 Key::Check(id) if !self.tables.checks.contains_key(id) => {
                     self.event(Event::CheckForgotten { check: id.clone() });
                 }
-                Key::Node | Key::Service(_) | Key::Check(_) => {}
+                Key::Node | Key::Service(_) | Key::Check(_) | Key::Health(_) => {}
             }
             self.sync.mark(key, self.change);
         }
@@ -36,6 +38,11 @@ impl LocalServices {
     /// Whether a comparison with these rows would change the catalog.
     pub fn differs_from(&self, catalog: &CatalogRows) -> bool {
         !sync::compare(&self.local_rows(), catalog).keys.is_empty()
+    }
+
+    /// Describes each row that the servers refuse, and gives their reason.
+    pub fn refusals(&self) -> impl ExactSizeIterator<Item = (String, &str)> {
+        self.sync.refused().iter().map(|(key, reason)| (name(key), reason.as_str()))
     }
 
     /// Handles the outcomes of an [`Output::Sync`], one for each command, or the failure of an
@@ -67,24 +74,38 @@ impl LocalServices {
     fn on_written(&mut self, now: Instant, id: SyncId, outcomes: Vec<Outcome>) {
         let sent = self.sync.written(id);
         assert!(sent.len() == outcomes.len(), "{} outcomes for {id:?}", outcomes.len());
-        for (keys, outcome) in sent.into_iter().zip(outcomes) {
+        let results = sent.into_iter().zip(outcomes);
+        for (keys, outcome) in results.filter(|it| !matches!(it.0[..], [Key::Health(_)])) {
             self.on_container_synced(now, &keys, outcome.as_ref().err().map(|it| it.text.as_str()));
             match outcome {
                 Ok(_) => {
+                    self.sync.forget_refusals(|it| keys.contains(it));
                     // The name belongs to this node now. The catalog may have rows of the former owner, so
                     // compare all rows soon.
                     if !self.sync.owns_name() {
                         self.sync.compare_soon(now);
                     }
                 }
-                Err(refusal) => {
-                    if refusal.reason == Reason::NameReserved {
-                        self.sync.set_name_taken(now);
-                    }
-                    let what = keys.iter().map(name).collect::<Vec<_>>().join(", ");
-                    self.event(Event::SyncRefused { what, reason: refusal.text });
-                }
+                Err(refusal) => self.on_refused(now, &keys, refusal),
             }
+        }
+    }
+
+    fn on_refused(&mut self, now: Instant, keys: &[Key], refusal: Refusal) {
+        if refusal.reason == Reason::NameReserved {
+            self.sync.set_name_taken(now);
+        }
+        for key in keys {
+            if let Key::Check(id) = key
+                && self.sync.owns_name()
+                && self.check(id).is_some_and(|it| !it.is_of_node())
+            {
+                self.sync.mark(Key::Health(id.clone()), self.change);
+            }
+        }
+        if self.sync.refuse(now, keys, &refusal.text, &self.config) {
+            let what = keys.iter().map(name).collect::<Vec<_>>().join(", ");
+            self.event(Event::SyncRefused { what, reason: refusal.text });
         }
     }
 
@@ -108,6 +129,11 @@ impl LocalServices {
             .filter_map(|key| Some((self.deregistration(key)?.into(), vec![key.clone()])));
         node.into_iter()
             .chain(services)
+            .chain(
+                dirty
+                    .keys()
+                    .filter_map(|key| Some((self.health_update(key)?.into(), vec![key.clone()]))),
+            )
             .chain(deregistrations)
             .take(self.config.sync_batch_max)
             .collect()
@@ -116,7 +142,7 @@ impl LocalServices {
     /// The ids of the services with rows to register. The empty id stands for the node.
     fn dirty_services(&self) -> BTreeSet<&str> {
         let services = self.sync.dirty().keys().filter_map(|key| match key {
-            Key::Node => None,
+            Key::Node | Key::Health(_) => None,
             Key::Service(id) => self.tables.services.contains_key(id).then_some(id.as_str()),
             Key::Check(id) => self.tables.checks.get(id).map(|it| it.row.service_id.as_str()),
         });
@@ -143,13 +169,22 @@ impl LocalServices {
         for id in self.tables.check_ids(service) {
             let key = Key::Check(id.clone());
             if dirty.contains_key(&key) {
-                // The catalog takes the tags from the service.
-                let row = Check { service_tags: Vec::new(), ..self.tables.checks[id].row.clone() };
-                registration.checks.push(row);
+                registration.checks.extend(self.sent_check(id));
                 keys.push(key);
             }
         }
         (Command::from(registration), keys)
+    }
+
+    /// The registration for a [`Key::Health`].
+    fn health_update(&self, key: &Key) -> Option<Registration> {
+        let Key::Health(id) = key else { return None };
+        Some(Registration { checks: Vec::from_iter(self.sent_check(id)), ..self.registration() })
+    }
+
+    /// The row of a check, without the tags that the catalog takes from its service.
+    fn sent_check(&self, id: &str) -> Option<Check> {
+        Some(Check { service_tags: Vec::new(), ..self.check(id)?.clone() })
     }
 
     /// The registration of the node without services and checks.
@@ -161,7 +196,7 @@ impl LocalServices {
     fn deregistration(&self, key: &Key) -> Option<Deregistration> {
         let node = self.config.node.clone();
         match key {
-            Key::Node => None,
+            Key::Node | Key::Health(_) => None,
             Key::Service(id) => (!self.tables.services.contains_key(id)).then(|| Deregistration {
                 node,
                 service_id: id.clone(),
@@ -206,6 +241,6 @@ fn name(key: &Key) -> String {
     match key {
         Key::Node => "node".into(),
         Key::Service(id) => format!("service {id:?}"),
-        Key::Check(id) => format!("check {id:?}"),
+        Key::Check(id) | Key::Health(id) => format!("check {id:?}"),
     }
 }

@@ -89,7 +89,7 @@ impl LocalServices {
         match key {
             Key::Node => None,
             Key::Service(id) => of_service(id),
-            Key::Check(id) => {
+            Key::Check(id) | Key::Health(id) => {
                 let check = self.tables.checks.get(id)?;
                 of_service(&check.row.service_id).or(Some((&check.definition.token, check.origin)))
             }

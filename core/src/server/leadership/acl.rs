@@ -20,6 +20,7 @@ use tribune_state::{Entry, Snapshot};
 
 use super::LeaderContext;
 use super::source::Source;
+use crate::cx::Cx;
 use crate::event::Event;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
@@ -156,6 +157,7 @@ impl AclDuties {
             }
             _ => Err(String::from_utf8_lossy(&response.body).chars().take(500).collect()),
         };
+        source.failure.update(now, result.as_ref().err());
         match result {
             Ok((index, changes)) => {
                 self.queue.extend(copy(changes, state).into_iter().map(Entry::from));
@@ -176,9 +178,9 @@ impl AclDuties {
         self.advance(leader);
     }
 
-    /// That the copy is paused.
-    pub(super) fn finding(&self) -> Option<Finding> {
-        self.source.as_ref()?.finding()
+    /// That the copy is paused, or fails.
+    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        self.source.as_ref().filter(|_| cx.acl().is_on())?.finding(cx)
     }
 }
 

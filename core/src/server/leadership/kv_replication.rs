@@ -8,15 +8,21 @@
 //! leader lists the keys again after a failed request, after a wait that has ended early without a change, and from
 //! time to time. [`Source`] decides about a new cluster at the source.
 //!
+//! A key that the token may not read is unknown, and not missing. So a list that may hide keys counts only between two
+//! equal answers about the rules of the token.
+//!
 //! The next leader starts with nothing but the keys. It lists all of them again and writes only what differs,
 //! so it misses no change and writes none twice.
 
 mod mirror;
 
 use bytes::Bytes;
-use tribune_api::diagnosis::Finding;
+use tribune_acl::{Access, Permissions, Resource};
+use tribune_api::acl::internal::TokenRules;
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::http::{OwnedRequest, Response};
-use tribune_api::replication::{self, PrefixStatus, Status};
+use tribune_api::replication::{self, Listing, PrefixStatus, Status};
+use tribune_base::backoff::Backoff;
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::rng::Rng;
@@ -25,8 +31,9 @@ use tribune_state::{Command, Entry, Snapshot, kv};
 
 use self::mirror::Mirror;
 use super::LeaderContext;
-use super::source::Source;
+use super::source::{Failure, Source};
 use crate::config;
+use crate::cx::Cx;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
 
@@ -45,6 +52,12 @@ struct Stream {
     source: Source,
     /// The keys at the source, by its last response.
     mirror: Option<Mirror>,
+    /// A list that may hide keys, until the source has said what the token may read.
+    partial: Option<Listing>,
+    /// What it has said last.
+    permissions: Option<Permissions>,
+    /// Of the writes here.
+    refusal: Failure,
     /// From then on, the next request lists all keys. `None`: it does in any case.
     list_due: Option<Instant>,
     /// The index at the source up to which the keys here are equal.
@@ -74,6 +87,7 @@ struct Stream {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Pending {
     List,
+    Rules,
     /// The source waits at least until this time for a change.
     Changes(Instant),
 }
@@ -123,6 +137,9 @@ impl KvReplication {
                         leader.replica,
                         &mut entry,
                     );
+                    self.streams[stream]
+                        .refusal
+                        .update(now, room.as_ref().err().map(|it| &it.text));
                     if let Err(refusal) = room {
                         self.streams[stream].last_error = refusal.text;
                         entry
@@ -162,9 +179,9 @@ impl KvReplication {
         self.advance(leader);
     }
 
-    /// The prefixes that are paused.
-    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
-        self.streams.iter().filter_map(|it| it.source.finding())
+    /// The prefixes that are not copied, or only in part.
+    pub(super) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
+        self.streams.iter().filter_map(|it| it.source.finding(cx).or_else(|| it.finding(cx)))
     }
 
     /// The progress, for operators.
@@ -180,6 +197,9 @@ impl Stream {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
             source: Source::new(datacenter, Some(prefix)),
             mirror: None,
+            partial: None,
+            permissions: None,
+            refusal: Failure::default(),
             list_due: None,
             replicated: Index(0),
             proposed: None,
@@ -218,6 +238,10 @@ impl Stream {
         if self.pending.is_some() || now < self.next {
             return None;
         }
+        if self.partial.is_some() {
+            self.pending = Some(Pending::Rules);
+            return Some(Action::Request(TokenRules::request("replication", None)));
+        }
         let followed = self.mirror.as_ref().filter(|_| self.list_due.is_some_and(|it| now < it));
         self.pending = Some(followed.map_or(Pending::List, |_| Pending::Changes(now + WAIT)));
         Some(Action::Request(match followed {
@@ -235,7 +259,13 @@ impl Stream {
         let commands = mirror.differences(&self.prefix, local);
         if commands.is_empty() {
             self.replicated = mirror.source().index;
-            self.behind_since.take_if(|_| self.failures == 0);
+            self.refusal.update(now, None);
+            if mirror.forbidden_count() == 0 {
+                self.behind_since.take_if(|_| self.failures == 0);
+            } else {
+                self.behind_since.get_or_insert(now);
+                self.last_error = "the token may not read all keys".to_owned();
+            }
             return None;
         }
         self.behind_since.get_or_insert(now);
@@ -249,16 +279,22 @@ impl Stream {
         local: &Snapshot,
         rng: &mut Rng,
     ) {
+        let partial = self.partial.take();
         let pause = match self.pending.take() {
             Some(_) if response.as_ref().is_ok_and(|it| self.source.has_changed(it)) => {
                 return self.list_due = None;
             }
             Some(Pending::List) => response.and_then(|it| self.on_listing(now, it, local)),
+            Some(Pending::Rules) => response.and_then(|it| self.on_rules(now, it, partial)),
             Some(Pending::Changes(until)) => {
                 response.and_then(|it| self.on_changes(now < until, it))
             }
             None => return,
         };
+        if self.partial.is_some() {
+            return;
+        }
+        self.source.failure.update(now, pause.as_ref().err());
         match pause {
             Ok(pause) => {
                 self.contact = Some(now);
@@ -271,8 +307,7 @@ impl Stream {
                 self.errors += 1;
                 self.last_error = error;
                 self.behind_since.get_or_insert(now);
-                let pause = RETRY * 2_u32.pow(self.failures.min(6) - 1);
-                self.next = now + rng.jitter(pause.min(RETRY_MAX / 2));
+                self.next = now + rng.jitter(BACKOFF.pause(self.failures));
             }
         }
     }
@@ -287,12 +322,34 @@ impl Stream {
         let listing = replication::listing(response)?;
         let keys = local.all().kv_from(&self.prefix, &self.prefix);
         self.source.admit(local, keys.map(|it| listing.entries.contains_key(it.0)))?;
+        if replication::may_hide_keys(response) {
+            self.partial = Some(listing);
+        } else {
+            self.adopt(now, listing, None);
+        }
+        Ok(PAUSE)
+    }
+
+    /// Returns the pause before the next request.
+    fn on_rules(
+        &mut self,
+        now: Instant,
+        response: &Response,
+        partial: Option<Listing>,
+    ) -> Result<Duration, String> {
+        let before = self.permissions.replace(replication::permissions(response)?);
+        if let Some(listing) = partial.filter(|_| before == self.permissions) {
+            self.adopt(now, listing, before);
+        }
+        Ok(PAUSE)
+    }
+
+    fn adopt(&mut self, now: Instant, listing: Listing, permissions: Option<Permissions>) {
         // The source was restored from a backup, or has a new cluster. The list is complete in any case.
         self.resyncs += u64::from(listing.index < self.known());
         let count = u32::try_from(listing.entries.len()).unwrap_or(u32::MAX);
         self.list_due = Some(now + WAIT.max(LIST_INTERVAL_PER_KEY * count));
-        self.mirror = Some(Mirror::new(listing));
-        Ok(PAUSE)
+        self.mirror = Some(Mirror::new(listing, permissions));
     }
 
     /// Returns the pause before the next request. `is_early`: the wait has not ended.
@@ -303,6 +360,9 @@ impl Stream {
             return Ok(Duration::ZERO);
         };
         let pause = if changes.is_full { Duration::ZERO } else { PAUSE };
+        if mirror.permissions().is_none() && replication::may_hide_keys(response) {
+            self.list_due = None;
+        }
         mirror.follow(changes);
         Ok(pause)
     }
@@ -321,6 +381,47 @@ impl Stream {
         } else {
             self.retry_at = Some(now + RETRY);
         }
+    }
+
+    /// That keys are not copied, although the source answers.
+    fn finding(&self, cx: &Cx) -> Option<Finding> {
+        if let Some(reason) = self.refusal.lasting(cx.now()) {
+            return Some(self.source.failed(cx, reason, "Delete data here, or raise the quota."));
+        }
+        let mirror = self.mirror.as_ref()?;
+        let permissions = mirror
+            .permissions()
+            .filter(|it| it.least(Resource::Key, &self.prefix) < Access::Read)?;
+        let advice = "Give kv_replication.token key:read on the prefix. If it should not have that, delete these copies.";
+        Some(match mirror.forbidden_count() {
+            0 if permissions.most(Resource::Key, &self.prefix) < Access::Read => {
+                self.source.failed(
+                    cx,
+                    "the token may read none of them",
+                    "Give kv_replication.token key:read on the prefix.",
+                )
+            }
+            0 => {
+                let advice = "Unless that is intended, give kv_replication.token key:read on the whole prefix.";
+                let finding = self.source.failed(
+                    cx,
+                    "the token may read only some, and only those are copied",
+                    advice,
+                );
+                Finding {
+                    severity: Severity::Notice,
+                    kind: "kv_replication_partial".to_owned(),
+                    ..finding
+                }
+            }
+            count => self.source.failed(
+                cx,
+                &format!(
+                    "the token may not read {count} of the copies here, which keep their values"
+                ),
+                advice,
+            ),
+        })
     }
 
     fn status(&self, now: Instant) -> PrefixStatus {
@@ -353,11 +454,11 @@ const WAIT: Duration = Duration::from_secs(60);
 /// The pause after a response. Changes that follow each other quickly then come together.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause after a failed request. It doubles with each failure.
+/// The pause after changes that the log did not take.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The longest pause after a failed request.
-const RETRY_MAX: Duration = Duration::from_secs(10);
+/// The pauses after failed requests. Jitter makes them up to twice as long.
+const BACKOFF: Backoff = Backoff { first: RETRY, max: Duration::from_secs(5) };
 
 /// The time between two lists grows with their length, so that they take a tiny share of the leader's time.
 const LIST_INTERVAL_PER_KEY: Duration = Duration::from_millis(10);

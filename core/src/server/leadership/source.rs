@@ -9,11 +9,12 @@ use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::replication::SourceCluster;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::source::{Command, Replica};
 use tribune_state::{Format, Snapshot};
 
 use super::LeaderContext;
+use crate::cx::Cx;
 
 /// The source of one replica.
 #[derive(Debug)]
@@ -26,13 +27,38 @@ pub(super) struct Source {
     /// The entry that records it.
     proposed: Index,
     pause: Option<Finding>,
+    /// Of the requests to the source.
+    pub(super) failure: Failure,
+}
+
+/// Since when all attempts at something have failed, and the last error.
+#[derive(Debug, Default)]
+pub(super) struct Failure(Option<(Instant, String)>);
+
+impl Failure {
+    /// An attempt has ended, with this error if it failed.
+    pub(super) fn update(&mut self, now: Instant, error: Option<&String>) {
+        self.0 = error.map(|error| (self.0.as_ref().map_or(now, |it| it.0), error.clone()));
+    }
+
+    /// The error, if it has outlasted an election.
+    pub(super) fn lasting(&self, now: Instant) -> Option<&str> {
+        self.0.as_ref().filter(|it| it.0 + LASTING_MIN <= now && !bug!(A21)).map(|it| &*it.1)
+    }
 }
 
 impl Source {
     pub(super) fn new(datacenter: &str, prefix: Option<&str>) -> Self {
         let replica =
             Replica { datacenter: datacenter.to_owned(), prefix: prefix.map(str::to_owned) };
-        Self { replica, candidate: None, accepted: None, proposed: Index(0), pause: None }
+        Self {
+            replica,
+            candidate: None,
+            accepted: None,
+            proposed: Index(0),
+            pause: None,
+            failure: Failure::default(),
+        }
     }
 
     /// The same request, only for the expected cluster.
@@ -69,11 +95,7 @@ impl Source {
             self.accepted = Some(founded);
             return Ok(());
         }
-        let Replica { datacenter, prefix } = &self.replica;
-        let rows = prefix.as_ref().map_or_else(
-            || "global tokens and policies".to_owned(),
-            |it| format!("keys below {it:?}"),
-        );
+        let (datacenter, rows) = (&self.replica.datacenter, self.rows());
         let problem = format!(
             "The replication from {datacenter} is paused. That datacenter has another cluster, founded {founded}, which \
              lacks {lost} of the {total} {rows}."
@@ -98,7 +120,35 @@ impl Source {
         }
     }
 
-    pub(super) fn finding(&self) -> Option<Finding> {
-        self.pause.clone()
+    /// That the replication is paused, or that its requests fail.
+    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        let advice = if self.replica.prefix.is_some() {
+            "Check that the source answers. If kv_replication.token has ended, replace it and restart the servers here."
+        } else {
+            "Check that the primary answers, and that acl.tokens.replication is valid and has acl:read. Until then, \
+             deleted tokens keep working here."
+        };
+        self.pause
+            .clone()
+            .or_else(|| Some(self.failed(cx, self.failure.lasting(cx.now())?, advice)))
+    }
+
+    /// That the copies here fall behind, for this reason.
+    pub(super) fn failed(&self, cx: &Cx, reason: &str, advice: &str) -> Finding {
+        let Replica { datacenter, prefix } = &self.replica;
+        let kind =
+            if prefix.is_some() { "kv_replication_failed" } else { "acl_replication_failed" };
+        let (node, rows, reason) = (&cx.config().name, self.rows(), reason.trim_end_matches('.'));
+        let problem = format!("{node} cannot copy the {rows} from {datacenter}: {reason}.");
+        Severity::Warning.finding(kind, datacenter, problem, advice)
+    }
+
+    fn rows(&self) -> String {
+        self.replica.prefix.as_ref().map_or_else(
+            || "global tokens and policies".to_owned(),
+            |it| format!("keys below {it:?}"),
+        )
     }
 }
+
+const LASTING_MIN: Duration = Duration::from_secs(10);

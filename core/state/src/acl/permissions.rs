@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
 use tribune_acl::{Caller, Permissions, Rules, Template};
+use tribune_base::hash::{FNV1A_START, fnv1a_from};
 use tribune_base::id::Uuid;
 use tribune_base::secret::Digest;
 use tribune_base::tree::Tree;
@@ -57,6 +58,20 @@ impl Snapshot {
         own.policies.retain(|it| base.grants.policies.iter().all(|other| other.id != it.id));
         own.roles.retain(|it| base.grants.roles.iter().all(|other| other.id != it.id));
         Some(shared.extended(&self.rules_of(&own)?))
+    }
+
+    /// A number that changes when the permissions of a token may have, also when it ends. It compiles no rules.
+    pub fn token_version(&self, digest: &Digest) -> u64 {
+        let rows = &self.acl.0;
+        let Some(token) = rows.by_digest.get(digest) else { return 0 };
+        let holders =
+            || token.grants().into_iter().flat_map(|it| rows.roles_of(it)).chain([&**token]);
+        let links = holders().filter_map(Row::grants).flat_map(|it| &it.policies);
+        let sources = holders().chain(links.filter_map(|it| rows.get((Kind::Policy, it.id))));
+        let numbers = sources
+            .map(|it| it.modify.0)
+            .chain([self.restored_at().0, rows.status.settings.default as u64]);
+        numbers.fold(FNV1A_START, |hash, it| fnv1a_from(hash, &it.to_le_bytes()))
     }
 
     /// Whether this is known to be a token for all datacenters.

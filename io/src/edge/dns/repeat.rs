@@ -5,13 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use tribune_api::cached::Retraction;
 use tribune_api::dns::{Config, OwnRecords, Rcode};
-use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::repeated;
-use tribune_core::Call;
-use tribune_core::request::dns::AnswerKey;
 use tribune_core::rpc::Recipient;
 
 use super::wire::{adapted, answer_key, is_complete, rcode};
@@ -33,11 +29,7 @@ pub(super) async fn ask_server(
     let recording = async move {
         let ((agent, key, question, config), response) = (own, asking.await.ok()?);
         let has = |it: Rcode| rcode(&response.body) == Some(it as u8);
-        if has(Rcode::ServFail) {
-            forget_if_revoked(&agent, &key).await;
-        } else if let Some(rcode) =
-            [Rcode::NoError, Rcode::NxDomain].into_iter().find(|it| has(*it))
-        {
+        if let Some(rcode) = [Rcode::NoError, Rcode::NxDomain].into_iter().find(|it| has(*it)) {
             let replaces =
                 rcode == Rcode::NoError && is_complete(&response.body, &question, &config);
             let mut last = agent.shared().edge.last_answers();
@@ -84,14 +76,4 @@ async fn amended(
     let health = agent.own_health(ids).await;
     let withdrawn: BTreeSet<_> = own.iter().flat_map(|it| it.withdrawn(&health)).collect();
     adapted((&response.body, &withdrawn), question, config).map(Bytes::from)
-}
-
-/// A server also fails a question whose token it does not know.
-async fn forget_if_revoked(agent: &AgentHandle, key: &AnswerKey) {
-    let is_guarded = agent.view().context.acl.is_on();
-    if is_guarded
-        && matches!(agent.submit(Call::Confirm(key.token())).await, Err(Error::UnknownToken))
-    {
-        agent.shared().edge.retract(&Retraction::of_token(key.token()));
-    }
 }

@@ -219,7 +219,13 @@ async fn respond(
     if 500 <= status {
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
-    debug!(method = %head.method, path = head.path, status, "answered a request");
+    debug!(method = %head.method, path = without_secret(head.path), status, "answered a request");
+}
+
+/// Removes the id from a path of access control. Old clients put a token's secret there, and people do by mistake.
+fn without_secret(path: &str) -> &str {
+    let id = path.split_once("/v1/acl/").and_then(|it| it.1.split_once('/'));
+    &path[..path.len() - id.map_or(0, |it| it.1.len())]
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tracing::warn;
+use tribune_acl::{Access, Permissions, Resource};
 use tribune_api::admission::Sender;
 use tribune_api::agent::XdsList;
 use tribune_api::dns;
@@ -139,7 +140,12 @@ impl Server {
 }
 
 /// Answers `/v1/agent/xds`. Without a server, the lists are empty.
-pub(super) fn list(agent: &AgentHandle, list: XdsList, pretty: bool) -> Response {
+pub(super) fn list(
+    agent: &AgentHandle,
+    list: XdsList,
+    permissions: &Permissions,
+    pretty: bool,
+) -> Response {
     fn json(rows: &[impl serde::Serialize], pretty: bool) -> Response {
         let text = if pretty { serde_json::to_vec_pretty(rows) } else { serde_json::to_vec(rows) };
         Response::json(200, text.expect("the rows have only texts and numbers"))
@@ -147,8 +153,16 @@ pub(super) fn list(agent: &AgentHandle, list: XdsList, pretty: bool) -> Response
     let server = agent.shared().edge.xds.get().and_then(std::sync::Weak::upgrade);
     match list {
         XdsList::Listeners => json(server.as_ref().map_or(&[][..], |it| &it.listeners), pretty),
-        XdsList::Clients => {
+        XdsList::Clients if permissions.reads_all(&[Resource::Service]) => {
             json(&server.map(|it| it.lock().machine.clients()).unwrap_or_default(), pretty)
+        }
+        XdsList::Clients => {
+            let may_read =
+                |it: &str| Access::Read <= permissions.access(Resource::Service, it.as_bytes());
+            json(
+                &server.map(|it| it.lock().machine.clients_for(may_read)).unwrap_or_default(),
+                pretty,
+            )
         }
     }
 }

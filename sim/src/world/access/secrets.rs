@@ -78,8 +78,12 @@ fn without_tokens(call: &Call) -> Bytes {
     } else if let Call::Poll(poll) = &mut call {
         poll.views.iter_mut().for_each(|it| it.token = None);
     } else if let Call::Forward(forward) = &mut call {
+        // A client agent asks for rules with a reference. A replicator has the same token in all its requests.
+        let is_for_any = matches!(forward.recipient, Recipient::AnyServer);
         match &mut forward.request {
-            rpc::Request::Http(it) if it.path != RULES => (it.token, it.body) = Default::default(),
+            rpc::Request::Http(it) if it.path != RULES || !is_for_any => {
+                (it.token, it.body) = Default::default()
+            }
             rpc::Request::Tracked(it) => (it.0.token, it.0.body) = Default::default(),
             rpc::Request::Dns(it) => it.token = None,
             rpc::Request::Query(it) => it.token = None,

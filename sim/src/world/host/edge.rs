@@ -30,6 +30,8 @@ pub(crate) enum Sender {
     Upload(Uuid),
     /// The shell itself, which reloads the configuration.
     Reload,
+    /// The operator during a lasting fault, who makes one request at a time.
+    Operator,
     /// The command `leave`, or the shell after a signal.
     Leave {
         is_signal: bool,
@@ -137,6 +139,7 @@ impl World {
         }
         match self.hosts[n].shell.senders.remove(&id) {
             Some(Sender::Join(pool, action)) => self.on_join_reply(n, pool, action, &result),
+            Some(Sender::Operator) => self.operator_reply = Some(result),
             Some(Sender::StoreMembers) => self.store_members(n, &result),
             Some(Sender::Security(serial)) => self.on_security_reply(n, serial, result),
             Some(sender) => self.respond(n, sender, result.map(|it| Answer::from(it).into())),
@@ -153,6 +156,7 @@ impl World {
             Sender::User(serial) => {
                 self.on_user_response(serial, &result.unwrap_or_else(Response::from));
             }
+            Sender::Operator => self.operator_reply = Some(result.map(Reply::from)),
             Sender::Reload => {}
             Sender::Leave { is_signal } => {
                 self.on_leave_response(n, &result.unwrap_or_else(Response::from), is_signal);

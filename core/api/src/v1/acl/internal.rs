@@ -8,7 +8,7 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor, json};
 use tribune_state::Snapshot;
-use tribune_state::acl::{Body, Row, RowKey};
+use tribune_state::acl::{ANONYMOUS_SECRET, Body, Row, RowKey};
 
 use super::{Mode, Query};
 use crate::ask::Ask;
@@ -43,6 +43,9 @@ pub struct TokenRules {
     /// [some plans](Plan::is_for_outages).
     #[cbor(n(6), default)]
     pub is_provisional: bool,
+    /// See [`Self::version_of`]. Earlier releases have none.
+    #[cbor(n(7), default)]
+    pub version: u64,
 }
 
 /// The changes of the primary datacenter's global rows. They contain no secret, not even a sealed one.
@@ -92,8 +95,13 @@ impl TokenRules {
     }
 
     fn of(token: Option<Digest>, state: &Snapshot, mode: Mode) -> Result<Self, Error> {
-        let mut it = Self { is_permissive: mode == Mode::Permissive, ..Self::default() };
+        let mut it = Self {
+            is_permissive: mode == Mode::Permissive,
+            version: mode as u64,
+            ..Self::default()
+        };
         if let Some(token) = token {
+            it.version = Self::version_of(Some(token), state, mode);
             let (row, _) = state.token(&token).ok_or(Error::UnknownToken)?;
             (it.accessor, it.expires) = (Some(row.id), row.token().and_then(|it| it.expires));
             if let Some(rules) = row.grants().and_then(|it| state.rules_of(it)) {
@@ -101,6 +109,15 @@ impl TokenRules {
             }
         }
         Ok(it)
+    }
+
+    /// A number that changes when the rules of this token, or of the anonymous one, may have. Without access control,
+    /// it is zero.
+    pub fn version_of(token: Option<Digest>, state: &Snapshot, mode: Mode) -> u64 {
+        if mode == Mode::Off {
+            return 0;
+        }
+        state.token_version(&token.unwrap_or_else(|| ANONYMOUS_SECRET.digest())) ^ mode as u64
     }
 
     /// The caller with the token.

@@ -40,7 +40,7 @@ impl Journal {
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
         findings.extend(memory(node, &recent, process));
-        findings.extend(engine(stats));
+        findings.extend(stats.engine_error.as_ref().map(|it| engine_unreachable(node, it)));
         findings.extend(views(stats));
         let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
         Report {
@@ -125,13 +125,17 @@ impl Journal {
     }
 }
 
-fn engine(Stats { node, engine_error, .. }: &Stats) -> Option<Finding> {
+/// That `node` cannot follow the engine of its containers.
+pub fn engine_unreachable(node: &str, error: &str) -> Finding {
     let problem = format!(
-        "{node} does not follow its containers, and their services keep their last status. {}.",
-        engine_error.as_ref()?
+        "{node} does not follow its containers, and their services keep their last status. {error}."
     );
-    let advice = "Start the engine, or correct containers.endpoint.";
-    Some(Warning.finding("engine_unreachable", node, problem, advice))
+    Warning.finding(
+        "engine_unreachable",
+        node,
+        problem,
+        "Start the engine, or correct containers.endpoint.",
+    )
 }
 
 fn views(Stats { node, views, .. }: &Stats) -> Option<Finding> {

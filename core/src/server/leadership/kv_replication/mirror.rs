@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use tribune_acl::{Access, Permissions, Resource};
 use tribune_api::replication::{Changes, Listing};
+use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_state::{Snapshot, kv};
 
@@ -21,14 +23,36 @@ pub(super) struct Mirror {
     changed: Vec<Bytes>,
     /// The keys here that the source does not have.
     surplus: BTreeSet<Bytes>,
+    /// The keys here that the token may not read at the source, which may or may not have them.
+    forbidden: BTreeSet<Bytes>,
+    /// What the token may read, unless the list was complete.
+    permissions: Option<Permissions>,
     /// The keys of the source that are missing or different here.
     outdated: BTreeSet<Bytes>,
 }
 
 impl Mirror {
-    pub(super) fn new(source: Listing) -> Self {
+    pub(super) fn new(source: Listing, permissions: Option<Permissions>) -> Self {
         let (cursor, surplus, outdated) = (source.index, BTreeSet::new(), BTreeSet::new());
-        Self { source, cursor, compared: None, changed: Vec::new(), surplus, outdated }
+        Self {
+            source,
+            cursor,
+            compared: None,
+            changed: Vec::new(),
+            surplus,
+            forbidden: BTreeSet::new(),
+            permissions,
+            outdated,
+        }
+    }
+
+    pub(super) const fn permissions(&self) -> Option<&Permissions> {
+        self.permissions.as_ref()
+    }
+
+    /// The number of keys here that stay as they are, because the token may not read them.
+    pub(super) fn forbidden_count(&self) -> usize {
+        self.forbidden.len()
     }
 
     /// The keys at the source.
@@ -81,10 +105,14 @@ impl Mirror {
 
     fn compare(&mut self, key: &[u8], local: &Snapshot) {
         self.surplus.remove(key);
+        self.forbidden.remove(key);
         self.outdated.remove(key);
         match (self.source.entries.get_key_value(key), local.all().kv_get(key).1) {
             (Some((key, content)), here) if differs(content, here) => {
                 self.outdated.insert(key.clone());
+            }
+            (None, Some(_)) if !self.may_read(key) => {
+                _ = self.forbidden.insert(Bytes::copy_from_slice(key));
             }
             (None, Some(_)) => _ = self.surplus.insert(Bytes::copy_from_slice(key)),
             (Some(_), _) | (None, None) => {}
@@ -102,7 +130,13 @@ impl Mirror {
             }
         }
         let surplus = surplus.into_iter().chain(local).map(|it| Bytes::copy_from_slice(it.0));
-        (self.surplus, self.outdated) = (surplus.collect(), outdated.into_iter().collect());
+        (self.surplus, self.forbidden) = surplus.partition(|it| self.may_read(it));
+        self.outdated = outdated.into_iter().collect();
+    }
+
+    fn may_read(&self, key: &[u8]) -> bool {
+        self.permissions().is_none_or(|it| Access::Read <= it.access(Resource::Key, key))
+            || bug!(A20)
     }
 }
 

@@ -215,7 +215,7 @@ fn retries_become_rarer_while_the_source_is_unreachable() {
     assert!((15..50).contains(&status.errors), "{status:?}");
     assert_eq!(status.last_error, "unreachable");
     assert!(Duration::from_secs(190) < status.lag, "{status:?}");
-    assert!(setup.replication.poll_timeout() <= setup.now + RETRY_MAX);
+    assert!(setup.replication.poll_timeout() <= setup.now + BACKOFF.max * 2);
     assert_eq!(keys(&setup.here), ["a/1=x"], "the local keys remain");
     write(&mut setup.source, "a/2", "y");
     setup.pass(31, true);

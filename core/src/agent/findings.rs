@@ -1,0 +1,43 @@
+//! The numbers of the agent, and the problems that only its components know.
+
+use tribune_api::agent::Stats;
+use tribune_api::diagnosis::{self, Finding};
+
+use super::Agent;
+use crate::reply::Reply;
+use crate::{problems, stats};
+
+impl Agent {
+    /// The reply to [`Call::Stats`](crate::Call::Stats).
+    pub(super) fn stats(&mut self) -> Reply {
+        let mut findings = self.refusals();
+        let Self { cx, membership, local, server, news, .. } = self;
+        findings.extend(self.home.findings(cx, membership));
+        findings.extend(self.copies.finding(cx.now()));
+        if let Some(server) = server {
+            findings.extend(server.findings(cx));
+            findings.extend(self.problems.of_clients(cx, membership));
+        }
+        let views = self.lookups.stats(cx.now());
+        let stats =
+            stats::with_members(cx, membership, server.as_deref(), local.services(), (news, views));
+        Reply::Stats(Box::new(Stats { findings, ..stats }))
+    }
+
+    /// The problems that this agent shows to servers.
+    pub(super) fn announced_findings(&self) -> Vec<Finding> {
+        let engine = self
+            .local()
+            .engine_error()
+            .map(|it| diagnosis::engine_unreachable(&self.cx.config().name, it));
+        self.refusals().into_iter().chain(engine).collect()
+    }
+
+    fn refusals(&self) -> Vec<Finding> {
+        let tokens = problems::refused_tokens(&self.cx, |token| match &self.server {
+            Some(server) => server.refuses_token(&self.cx, token),
+            None => self.tokens.is_refused(token),
+        });
+        tokens.into_iter().chain(problems::refused_rows(self.local())).collect()
+    }
+}

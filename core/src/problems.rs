@@ -1,0 +1,148 @@
+//! The problems of an agent that make answers wrong although the cluster works.
+//!
+//! A client agent that has any sets a member tag. Servers then ask it, so that each diagnosis names them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_api::acl::AgentToken;
+use tribune_api::diagnosis::Severity::Warning;
+use tribune_api::diagnosis::{self, Finding};
+use tribune_base::bug;
+use tribune_base::secret::Digest;
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{Member, Status};
+use tribune_local::LocalServices;
+
+use crate::client::tokens::Tokens;
+use crate::cx::{Cx, TRAVEL_MAX};
+use crate::membership::Membership;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, Reply};
+
+/// What a client agent has announced, or what a server knows of the client agents.
+#[derive(Debug, Default)]
+pub(crate) struct Problems {
+    is_announced: bool,
+    /// By client agent: when to ask it next, and its last answer.
+    reported: BTreeMap<Arc<str>, (Instant, Option<Vec<Finding>>)>,
+}
+
+impl Problems {
+    /// Sets or removes the tag of this client agent.
+    pub(crate) fn announce(
+        &mut self,
+        cx: &Cx,
+        membership: &mut Membership,
+        local: &LocalServices,
+        tokens: &Tokens,
+    ) {
+        let has_any = local.refusals().len() != 0
+            || local.engine_error().is_some()
+            || own_tokens(cx).any(|it| tokens.is_refused(it.1));
+        if std::mem::replace(&mut self.is_announced, has_any) != has_any {
+            membership.set_state_tags(
+                cx.now(),
+                has_any.then(|| (TAG.to_owned(), "1".to_owned())).into_iter().collect(),
+            );
+        }
+    }
+
+    /// Returns the problems of the client agents as this server last got them, and asks for newer ones.
+    pub(crate) fn of_clients(&mut self, cx: &mut Cx, membership: &Membership) -> Vec<Finding> {
+        let is_tagged = |it: &&Member| it.status == Status::Alive && it.tags.contains_key(TAG);
+        let mut tagged: Vec<_> = membership.lan().members().filter(is_tagged).collect();
+        tagged.sort_unstable_by_key(|it| &it.name);
+        let (mut before, mut findings, mut others) =
+            (std::mem::take(&mut self.reported), Vec::new(), Vec::new());
+        for Member { name, addr, .. } in tagged.iter().take(ASKED_MAX) {
+            let (mut due, answer) = before.remove(name).unwrap_or_default();
+            if due <= cx.now() {
+                due = cx.now() + ASK_INTERVAL;
+                let (call, origin) =
+                    (Call::Findings(name.to_string()), Origin::Findings(Arc::clone(name)));
+                cx.call(call, Target::Address(*addr), origin, cx.now() + TRAVEL_MAX);
+            }
+            findings.extend(answer.iter().flatten().cloned());
+            others.extend(answer.is_none().then_some(name));
+            self.reported.insert(Arc::clone(name), (due, answer));
+        }
+        others.extend(tagged.iter().skip(ASKED_MAX).map(|it| &it.name));
+        if !others.is_empty() {
+            let problem =
+                format!("These client agents report problems: {}.", diagnosis::list(&others));
+            findings.push(Warning.finding(
+                "client_problems",
+                "",
+                problem,
+                "Run `tribune operator diagnose -node=NAME` for each.",
+            ));
+        }
+        findings
+    }
+
+    /// A client agent has answered. It speaks only for itself, and only of these kinds.
+    pub(crate) fn on_reply(&mut self, name: &str, reply: Option<Reply>) {
+        let (Some(Reply::Findings(all)), Some(known)) = (reply, self.reported.get_mut(name)) else {
+            return;
+        };
+        let short = |text: &str| text[..text.floor_char_boundary(TEXT_LEN_MAX)].to_owned();
+        let findings = KINDS.iter().filter_map(|kind| all.iter().find(|it| it.kind == *kind));
+        known.1 = Some(
+            findings
+                .map(|it| Warning.finding(&it.kind, name, short(&it.problem), &short(&it.advice)))
+                .collect(),
+        );
+    }
+}
+
+/// The tokens with which the agent acts in its own datacenter.
+pub(crate) fn own_tokens(cx: &Cx) -> impl Iterator<Item = (AgentToken, Digest)> {
+    use AgentToken::{Agent, ConfigFile, Container, Default, Dns};
+    let purposes = cx.acl().is_on().then_some([Default, Agent, Dns, ConfigFile, Container]);
+    purposes.into_iter().flatten().filter_map(|it| Some((it, cx.acl().token(&[it])?.digest)))
+}
+
+/// That some of these tokens have ended.
+pub(crate) fn refused_tokens(cx: &Cx, is_refused: impl Fn(Digest) -> bool) -> Option<Finding> {
+    let refused = own_tokens(cx).filter(|it| is_refused(it.1));
+    let names: Vec<_> = refused.map(|it| AgentToken::ALL[it.0 as usize].1[0]).collect();
+    let node = &cx.config().name;
+    let problem = format!(
+        "These tokens of {node} have expired or do not exist, so its requests with them fail: {}.",
+        names.join(", ")
+    );
+    let advice = "Replace them in acl.tokens and run `tribune reload`, or use `tribune acl set-agent-token`.";
+    (!names.is_empty()).then(|| Warning.finding(TOKEN_REFUSED, node, problem, advice))
+}
+
+/// That the catalog lacks changes of the agent's node, services or checks.
+pub(crate) fn refused_rows(local: &LocalServices) -> Option<Finding> {
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    local.refusals().for_each(|(row, reason)| by_reason.entry(reason).or_default().push(row));
+    let groups: Vec<_> = by_reason
+        .iter()
+        .map(|(reason, rows)| format!("{} ({reason})", diagnosis::list(rows)))
+        .collect();
+    let node = &local.config().node;
+    let problem = format!(
+        "The catalog and DNS lack changes of {node}, because the servers refuse them: {}.",
+        diagnosis::list(&groups)
+    );
+    let advice = "If a token has ended or lacks a permission, register again with a valid one, or correct its policy. \
+                  If the quota is full, delete data or raise it.";
+    (!groups.is_empty() && !bug!(A19))
+        .then(|| Warning.finding(REGISTRATION_REFUSED, node, problem, advice))
+}
+
+/// The member tag of a client agent that has problems.
+const TAG: &str = "problems";
+
+const REGISTRATION_REFUSED: &str = "registration_refused";
+const TOKEN_REFUSED: &str = "token_refused";
+const KINDS: [&str; 3] = [REGISTRATION_REFUSED, TOKEN_REFUSED, "engine_unreachable"];
+
+/// One cause can affect a whole fleet. Beyond this many agents, a server only lists their names.
+const ASKED_MAX: usize = 8;
+const ASK_INTERVAL: Duration = Duration::from_secs(3);
+const TEXT_LEN_MAX: usize = 2_000;

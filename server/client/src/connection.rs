@@ -28,6 +28,7 @@ impl Connection {
             let request = api.build(method, &target, Full::new(body))?;
             let mut sender = self.take_or_open(api).await?;
             let response = sender.send_request(request).await.map_err(|it| it.to_string())?;
+            api.state.on_response(response.headers());
             let reply = Reply::read(response).await?;
             self.idle = Some(sender);
             Ok(reply)

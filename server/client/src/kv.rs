@@ -29,6 +29,13 @@ impl Pair {
     }
 }
 
+impl Reply {
+    /// The keys in the answer to a read.
+    pub fn pairs(self) -> Result<Vec<Pair>, RequestError> {
+        if self.status == 404 { Ok(Vec::new()) } else { self.json() }
+    }
+}
+
 impl ApiClient {
     /// Reads a key, or with `recurse` all keys with a prefix. Returns the index and the keys that exist.
     pub async fn read_keys(
@@ -37,8 +44,7 @@ impl ApiClient {
         query: &[(&str, &str)],
     ) -> Result<(u64, Vec<Pair>), RequestError> {
         let reply = self.request(&Method::GET, &path(key), query, Bytes::new()).await?;
-        let index = reply.index.unwrap_or(0);
-        Ok((index, if reply.status == 404 { Vec::new() } else { reply.json()? }))
+        Ok((reply.index.unwrap_or(0), reply.pairs()?))
     }
 
     /// Reads a key as soon as its index is greater than `index`, and updates that.

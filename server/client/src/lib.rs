@@ -13,18 +13,23 @@ pub mod blocking;
 pub mod command;
 pub mod connection;
 pub mod events;
+pub mod follow;
+pub mod hidden;
 pub mod kv;
 pub mod own;
 pub mod pid;
 pub mod program;
+mod reload;
+pub mod retry;
 pub mod session;
+mod state;
 pub mod supervisor;
 pub mod systemd;
 pub mod text;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::io;
 
 use bytes::Bytes;
@@ -36,11 +41,14 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tribune_base::secret::RedactedUrl;
 use tribune_io::tls::Connector;
 use tribune_local::definition::Tls;
 
+pub use self::state::ClientState;
+
 /// Sends requests to one agent.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ApiClient {
     pub endpoint: Endpoint,
     /// Headers of each request.
@@ -51,6 +59,14 @@ pub struct ApiClient {
     pub connector: Connector,
     /// How to verify the agent's certificate if the connection uses TLS.
     pub tls: Tls,
+    pub state: ClientState,
+}
+
+/// Omits the headers, which have the token.
+impl fmt::Debug for ApiClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApiClient").field("endpoint", &self.endpoint).finish_non_exhaustive()
+    }
 }
 
 /// The address of an agent's HTTP API.
@@ -86,6 +102,7 @@ pub struct Reply {
     pub fencing_token: Option<u64>,
     /// Whether rows are missing that the token may not see.
     pub is_filtered: bool,
+    pub has_access_control: bool,
     /// Whether access control is on, and denies what no rule permits.
     pub denies_by_default: bool,
     pub body: Bytes,
@@ -124,13 +141,13 @@ pub enum RequestError {
 impl ApiClient {
     /// Creates a client for `endpoint` that sends no token.
     pub fn new(endpoint: Endpoint) -> Self {
-        let (headers, shared) = (Vec::new(), Vec::new());
-        Self { endpoint, headers, shared, connector: Connector::default(), tls: Tls::default() }
+        let (headers, shared, connector, tls, state) = Default::default();
+        Self { endpoint, headers, shared, connector, tls, state }
     }
 
-    /// The token of each request.
+    /// The token that the client has begun with.
     pub fn token(&self) -> Option<&str> {
-        self.headers.iter().find(|it| it.0 == "X-Consul-Token").map(|it| it.1.as_str())
+        self.headers.iter().find(|it| it.0 == TOKEN).map(|it| it.1.as_str())
     }
 
     /// Sends a request and returns the response, including those with an error status.
@@ -141,7 +158,14 @@ impl ApiClient {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Reply, RequestError> {
-        self.upload(method, path, query, Full::new(body)).await
+        loop {
+            let token = self.token_from_file();
+            let reply = self.upload(method, path, query, Full::new(body.clone())).await?;
+            // The token was replaced and deleted while the request waited.
+            if reply.status != 403 || self.token_from_file() == token {
+                return Ok(reply);
+            }
+        }
     }
 
     /// Sends a request like [`request`](Self::request), with a body that need not be in memory.
@@ -214,7 +238,7 @@ impl ApiClient {
         let verb = format!("{first}{}", rest.to_lowercase());
         let scheme = if matches!(self.endpoint, Endpoint::Tls(_)) { "https" } else { "http" };
         let url = format!("{scheme}://{}{target}", self.endpoint.host());
-        RequestError::Transport { verb, url, reason }
+        RequestError::Transport { verb, url: RedactedUrl::new(&url).to_string(), reason }
     }
 
     async fn send(
@@ -224,23 +248,30 @@ impl ApiClient {
         body: impl RequestBody,
     ) -> Result<Response<Incoming>, String> {
         let request = self.build(method, uri, body)?;
-        self.open().await?.send_request(request).await.map_err(|error| error.to_string())
+        let response = self.open().await?.send_request(request).await;
+        response
+            .inspect(|it| self.state.on_response(it.headers()))
+            .map_err(|error| error.to_string())
     }
 
     fn build<B>(&self, method: &Method, uri: &str, body: B) -> Result<Request<B>, String> {
         let mut request = Request::builder().method(method).uri(uri);
         request = request.header("Host", self.endpoint.host()).header("User-Agent", AGENT);
         for (name, value) in &self.headers {
-            request = request.header(*name, value);
+            let current = (*name == TOKEN).then(|| self.token_from_file()).flatten();
+            request = request.header(*name, current.as_ref().map_or(value, |it| &it.0));
         }
         request.body(body).map_err(|error| error.to_string())
     }
 
     async fn open<B: RequestBody>(&self) -> Result<http1::SendRequest<B>, String> {
         match &self.endpoint {
+            Endpoint::Tcp(address) | Endpoint::Tls(address) if address.contains('@') => {
+                Err("an address cannot have a user and a password: use CONSUL_HTTP_AUTH".to_owned())
+            }
             Endpoint::Tcp(address) | Endpoint::Tls(address) => {
                 let tls = matches!(self.endpoint, Endpoint::Tls(_)).then_some(&self.tls);
-                let connected = self.connector.connect(address, tls).await;
+                let connected = self.current_connector().connect(address, tls).await;
                 let (stream, _) = connected.map_err(|error| error.to_string())?;
                 handshake(stream).await
             }
@@ -274,12 +305,14 @@ impl Reply {
         let has = |name, value| response.headers().get(name).is_some_and(|it| it == value);
         let is_filtered = has("X-Consul-Results-Filtered-By-ACLs", "true");
         let denies_by_default = has("X-Consul-Default-ACL-Policy", "deny");
+        let has_access_control = denies_by_default || has("X-Consul-Default-ACL-Policy", "allow");
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
         Ok(Self {
             status,
             index,
             fencing_token,
             is_filtered,
+            has_access_control,
             denies_by_default,
             body: body.to_bytes(),
         })
@@ -310,6 +343,11 @@ impl RequestError {
     /// Whether the same request may succeed later.
     pub const fn is_transient(&self) -> bool {
         matches!(self, Self::Transport { .. } | Self::Status { status: 429 | 500.., .. })
+    }
+
+    /// Whether the token is unknown, or lacks a permission.
+    pub const fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Status { status: 403, .. })
     }
 }
 
@@ -403,12 +441,18 @@ fn encode(text: &str, keep: &[u8], out: &mut String) {
     }
 }
 
+/// The name of this machine.
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// Returns the system's text for `error`, in lower case and without the error number.
 pub fn describe(error: &io::Error) -> String {
     let text = error.to_string().to_lowercase();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
+const TOKEN: &str = "X-Consul-Token";
 const AGENT: &str = concat!("tribune/", env!("CARGO_PKG_VERSION"));
 
 #[test]

@@ -65,7 +65,13 @@ impl Session {
             body["Node"] = servers.await?.json::<Value>()?[0]["Node"].clone();
         }
         let renewed = Cell::new(Instant::now());
-        let reply = api.request(&Method::PUT, "/v1/session/create", &[], body.to_string().into());
+        let reply = api.request_throttled(
+            &Method::PUT,
+            "/v1/session/create",
+            &[],
+            body.to_string().into(),
+            settings.ttl / 3,
+        );
         let Created { id } = reply.await?.json()?;
         Ok(Self { id, api: api.clone(), ttl: settings.ttl, renewed })
     }
@@ -102,7 +108,10 @@ impl Session {
                     return true;
                 }
                 Ok(Ok(Reply { status: 404, .. })) => return false,
-                Ok(_) | Err(_) => sleep(self.ttl / 30).await,
+                // A longer pause would leave too few attempts within the TTL.
+                Ok(_) | Err(_) => {
+                    sleep(self.api.retry_after().clamp(self.ttl / 30, self.ttl / 5)).await;
+                }
             }
         }
     }

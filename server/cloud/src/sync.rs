@@ -88,7 +88,7 @@ impl Sync<'_> {
                 }
                 Ended::Retry(_) => {}
             }
-            sleep(PAUSE.saturating_sub(start.elapsed())).await;
+            sleep(PAUSE.saturating_sub(start.elapsed()).max(self.api.retry_after())).await;
         }
     }
 
@@ -184,17 +184,16 @@ impl Term<'_> {
 
     /// Returns once the session has lost the lock. A restore changes the index of the lock too.
     async fn watch_lock(&self) -> String {
-        let mut index = 0;
+        let mut changes = lock::follow(self.sync.api, &self.sync.settings.node);
         loop {
-            match lock::read(self.sync.api, &self.sync.settings.node, index).await {
-                Ok((_, pair))
-                    if pair.as_ref().and_then(|it| it.session.as_ref())
-                        != Some(&self.session.id) =>
+            let known = changes.index;
+            match changes.next().await.and_then(Reply::pairs) {
+                Ok(pairs)
+                    if pairs.iter().all(|it| it.session.as_ref() != Some(&self.session.id)) =>
                 {
                     return "it has lost the lock".to_owned();
                 }
-                Ok((newest, _)) if newest != index => {
-                    index = newest;
+                Ok(_) if changes.index != known => {
                     self.mirror.borrow_mut().read_again();
                     self.changed.notify_one();
                 }
@@ -215,7 +214,7 @@ impl Term<'_> {
             if status != stored && self.sync.store(self.session, &status).await == Ok(true) {
                 stored = status;
             }
-            sleep(PAUSE / 2).await;
+            sleep((PAUSE / 2).max(self.sync.api.retry_after())).await;
         }
     }
 }

@@ -10,25 +10,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use tribune_base::backoff::Backoff;
 
 /// A change is installed when no other has followed for `min`, and after `max` at the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Wait {
     pub(crate) min: Duration,
     pub(crate) max: Duration,
-}
-
-/// Pauses that double from `first` up to `max`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
-    pub(crate) first: Duration,
-    pub(crate) max: Duration,
-}
-
-impl Backoff {
-    pub(crate) fn pause(self, failures: u32) -> Duration {
-        self.first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(self.max)
-    }
 }
 
 /// How far the newest data have come.

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use tribune_client::hidden::Listed;
+use tribune_client::retry::Retry;
 use tribune_client::session::{self, Session};
-use tribune_client::{ApiClient, Reply};
+use tribune_client::{ApiClient, Reply, kv};
 
 use crate::data::{Answer, Part};
 pub use crate::feed::read::Failure;
@@ -52,7 +56,10 @@ pub struct Instance {
 /// The reports or their keys cannot be read.
 pub async fn instances(api: &ApiClient, name: &str) -> Result<Vec<Instance>, Failure> {
     let folder = reports_of(name);
-    let (_, pairs) = api.read_keys(&folder, &[("recurse", "")]).await?;
+    let reply =
+        api.request(&Method::GET, &kv::path(&folder), &[("recurse", "")], Bytes::new()).await?;
+    api.refuse_hidden(&reply, Listed::Keys(&folder)).await?;
+    let pairs = reply.pairs()?;
     let (mut reader, mut versions) = (Reader::new(api.clone()), BTreeMap::new());
     let mut instances = Vec::new();
     for pair in pairs.iter().filter(|it| it.session.is_some()) {
@@ -103,11 +110,12 @@ impl Reporter {
 
     /// Writes each new report, and the last one again after the session was lost. Cancel safe.
     pub(crate) async fn run(&mut self, mut outbox: watch::Receiver<Outbox>) -> Infallible {
-        let mut logged = String::new();
+        let (mut logged, mut retry) = (String::new(), Retry::default());
         loop {
+            retry.wait().await;
             let newest = outbox.borrow_and_update().clone();
             if let Some((api, report)) = newest {
-                let written = timeout(TTL, self.write(api, &report)).await;
+                let written = timeout(TTL, self.write(api.clone(), &report)).await;
                 if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
                     if std::mem::replace(&mut logged, error.clone()) != error {
                         Level::Warn.log(format!("cannot report to {}: {error}", self.key));
@@ -118,7 +126,7 @@ impl Reporter {
                     {
                         self.session = None;
                     }
-                    sleep(Duration::from_secs(1)).await;
+                    retry.fail(&api);
                     continue;
                 }
                 logged.clear();

@@ -53,17 +53,15 @@ pub(super) fn report_changes(
         let (paths, query) = consul::indexed_lists(part, prefix);
         followed.extend((!paths.is_empty()).then_some(part));
         for path in paths {
-            let (api, events, path) = (api.clone(), events.clone(), format!("/v1/{path}"));
+            let (mut changes, events) = (http::follow(api, &path, query, 0), events.clone());
             runtime.spawn(async move {
-                let mut index = 0;
                 loop {
-                    let reply = http::wait(&api, &path, query, index).await;
-                    let next = reply.ok().and_then(|it| it.index).unwrap_or(0);
-                    if next == 0 || next != index {
+                    let known = changes.index;
+                    // The pass that follows a failure reports it.
+                    if changes.next().await.is_err() || known == 0 || changes.index != known {
                         _ = events.send(Event::Changed(part));
                         tokio::time::sleep(pause).await;
                     }
-                    index = next;
                 }
             });
         }

@@ -1,16 +1,14 @@
 //! Requests with a time limit, so that a dead connection cannot stop an import for good.
 
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
 use tribune_client::ApiClient;
 use tribune_client::blocking::block_on;
-use tribune_client::command::client::{Client, Reply};
-
-use super::consul::fails_with;
+use tribune_client::command::client::{Client, Reply, RequestError};
+use tribune_client::follow::BlockingQuery;
 
 /// Sends a request, and repeats it for a minute while it exceeds a rate limit.
 pub(super) fn send(
@@ -20,24 +18,11 @@ pub(super) fn send(
     query: &[(&str, &str)],
     body: Bytes,
 ) -> Result<Reply, String> {
-    for _ in 0..60 {
-        let request = client.api.request(method, path, query, body.clone());
-        let reply =
-            block_on(&client.runtime, async { tokio::time::timeout(TIMEOUT, request).await });
-        let reply =
-            reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())?;
-        client.has_hidden.fetch_or(reply.is_filtered, Ordering::Relaxed);
-        if !is_limited(&reply) {
-            return Ok(reply);
-        }
-        thread::sleep(Duration::from_secs(1));
-    }
-    Err(format!("{path}: too many requests"))
-}
-
-/// Whether the request has exceeded a rate limit. A leader refuses a write with 503.
-pub(super) fn is_limited(reply: &Reply) -> bool {
-    reply.status == 429 || reply.status == 503 && fails_with(reply, "rate limit")
+    std::thread::sleep(client.api.retry_after());
+    let request = client.api.request_throttled(method, path, query, body, Duration::from_mins(1));
+    let reply = block_on(&client.runtime, within(TIMEOUT, path, request))?;
+    client.has_hidden.fetch_or(reply.is_filtered, Ordering::Relaxed);
+    if reply.is_rate_limited() { Err(format!("{path}: too many requests")) } else { Ok(reply) }
 }
 
 /// Sends a request once.
@@ -48,20 +33,31 @@ pub(super) async fn ask(
     query: &[(&str, &str)],
     body: Bytes,
 ) -> Result<Reply, String> {
-    let reply = tokio::time::timeout(WAIT * 3 / 2, api.request(method, path, query, body)).await;
-    reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())
+    within(WAIT * 3 / 2, path, api.request(method, path, query, body)).await
 }
 
-/// Sends a blocking query.
-pub(super) async fn wait(
+/// Waits at most `limit` for the response to a request.
+pub(super) async fn within(
+    limit: Duration,
+    path: &str,
+    request: impl Future<Output = Result<Reply, RequestError>>,
+) -> Result<Reply, String> {
+    tokio::time::timeout(limit, request)
+        .await
+        .map_err(|_| format!("{path}: timed out"))?
+        .map_err(|it| it.to_string())
+}
+
+/// A blocking query for a path below `/v1/`, after `index`.
+pub(super) fn follow(
     api: &ApiClient,
     path: &str,
-    query: &[(&str, &str)],
+    query: &[(&'static str, &str)],
     index: u64,
-) -> Result<Reply, String> {
-    let (index, wait) = (index.to_string(), format!("{}s", WAIT.as_secs()));
-    let query = [query, &[("index", &index), ("wait", &wait)]].concat();
-    ask(api, &Method::GET, path, &query, Bytes::new()).await
+) -> BlockingQuery {
+    let mut changes = BlockingQuery::new(api, &format!("/v1/{path}"), query);
+    (changes.index, changes.wait, changes.throttled_max) = (index, WAIT, WAIT);
+    changes
 }
 
 /// How long a blocking query waits.

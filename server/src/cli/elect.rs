@@ -8,17 +8,18 @@ use std::process;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::sleep;
 use tribune_client::blocking::block_on;
 
 use super::client::Client;
 use super::lock::after_dashes;
 use super::lock::contender::{Cause, Contender, Timing};
-use super::lock::resource::{LOCK_FLAGS, LockError, RETRY, Resource};
+use super::lock::resource::{LOCK_FLAGS, LockError, Resource};
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
-use crate::client::ApiClient;
-use crate::client::kv::Pair;
+use crate::client::follow::BlockingQuery;
+use crate::client::kv::{self, Pair};
+use crate::client::retry::Retry;
+use crate::client::{ApiClient, Reply};
 use crate::log;
 use crate::program::{Program, exit_code};
 
@@ -53,13 +54,14 @@ impl Elect {
         if self.name.is_empty() {
             return Err(Failure::new("Election name must be specified").with_usage(Usage::Err));
         }
-        let (Client { api, runtime, .. }, node) = Client::connect(&self.target, terminal)?;
+        let (Client { api, runtime, .. }, node) = Client::reach(&self.target, terminal)?;
         let args = after_dashes(&self.args);
         let is_line =
             matches!(args, [it] if it.contains(char::is_whitespace) && !Path::new(it).is_file());
         let Some(program) = Program::from_args(args, is_line) else {
             return block_on(&runtime, self.show(&api, terminal));
         };
+        let node = node.unwrap_or_else(|_| tribune_client::host_name());
         let candidate =
             self.id.clone().unwrap_or_else(|| format!("{node} (pid {})", process::id()));
         block_on(&runtime, async {
@@ -137,23 +139,22 @@ impl Elect {
             let query = [("cas", &*pair.modify_index.to_string()), ("flags", LOCK_FLAGS)];
             api.put_key(&self.key(), &query, json!(leader).to_string()).await?.applied()
         };
+        let mut retry = Retry::default();
         while !write().await.unwrap_or(false) {
-            sleep(RETRY).await;
+            retry.fail(api);
+            retry.wait().await;
         }
         std::future::pending().await
     }
 
     /// Prints each new leader, and each new reason why the election cannot be read.
     async fn report_leaders(&self, api: &ApiClient, terminal: &mut Terminal<'_>) -> Infallible {
-        let (mut index, mut shown) = (0, String::new());
+        let (mut changes, mut shown) =
+            (BlockingQuery::new(api, &kv::path(&self.key()), &[]), String::new());
         loop {
-            let news = match api.next_value(&self.key(), &mut index).await {
-                Ok(pair) => pair.as_ref().and_then(Leader::of).map(|it| self.describe(&it)),
-                Err(error) => {
-                    index = 0;
-                    sleep(RETRY).await;
-                    Some(error.to_string())
-                }
+            let news = match changes.next().await.and_then(Reply::pairs) {
+                Ok(pairs) => pairs.first().and_then(Leader::of).map(|it| self.describe(&it)),
+                Err(error) => Some(error.to_string()),
             };
             if let Some(news) = news.filter(|it| *it != shown) {
                 terminal.note(format!("Waiting: {news}"));

@@ -52,7 +52,7 @@ impl Event {
         if 1 < self.args.len() {
             return Err(Failure::new("Too many command line arguments.").with_usage(Usage::Err));
         }
-        let (client, _) = Client::connect(&self.target, terminal)?;
+        let (client, _) = Client::reach(&self.target, terminal)?;
         let payload = self.args.first().cloned().unwrap_or_default();
         let fired = client.put(&format!("/v1/event/fire/{}", self.name), &query, payload);
         let fired: FiredEvent = fired

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use hyper::Method;
 use serde_json::json;
@@ -17,6 +16,7 @@ use super::event::Recipients;
 use super::shell::Shell;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
+use crate::client::follow::BlockingQuery;
 use crate::client::session::{Session, Settings};
 use crate::client::{RequestError, kv};
 use crate::program::Program;
@@ -60,7 +60,7 @@ struct Response {
 impl Exec {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (job, filters) = (self.job(terminal)?, self.recipients.query()?);
-        let (Client { api, runtime, .. }, _) = Client::connect(&self.target, terminal)?;
+        let (Client { api, runtime, .. }, _) = Client::reach(&self.target, terminal)?;
         let responses = block_on(&runtime, async {
             let (name, lock_delay) = ("Remote Exec".to_owned(), Duration::ZERO);
             let settings = Settings { name, ttl: TTL, lock_delay, deletes_keys: true };
@@ -124,28 +124,39 @@ impl Exec {
             (format!("/v1/event/fire/{REMOTE_EXEC}"), json!(announcement).to_string());
         api.request(&Method::PUT, &fire, filters, payload.into()).await?.ok()?;
 
-        let (prefix, wait) = (announcement.key(""), duration::format(self.wait));
-        let (mut responses, mut seen, mut index) = (BTreeMap::new(), BTreeSet::new(), 0);
+        let (prefix, mut responses, mut seen) =
+            (announcement.key(""), BTreeMap::new(), BTreeSet::new());
+        let mut changes = BlockingQuery::new(api, &kv::path(&prefix), &[("keys", "")]);
+        changes.wait = self.wait;
         loop {
-            let query = [("keys", ""), ("index", &index.to_string()), ("wait", &wait)];
-            let reply = api.request(&Method::GET, &kv::path(&prefix), &query, Bytes::new()).await?;
-            index = reply.index.unwrap_or(0);
-            let mut keys: Vec<String> = reply.json()?;
-            keys.retain(|it| seen.insert(it.clone()));
-            if keys.is_empty() {
-                return Ok(responses);
-            }
-            keys.sort_by_key(|it| it.ends_with("/exit"));
-            for key in keys {
-                let name = key.strip_prefix(&prefix).and_then(|it| it.split_once('/'));
-                let Some((node, name)) = name else { continue };
-                let response: &mut Response = responses.entry(node.to_owned()).or_default();
-                if name != "ack" {
-                    let value = api.read_key(&key).await?.map(|it| it.value()).unwrap_or_default();
-                    response.print(node, name, &value, terminal);
-                } else if self.verbose {
-                    terminal.line(format!("==> {node}: acknowledged"));
+            let round = async {
+                let has_waited = changes.index != 0;
+                let mut keys: Vec<String> = changes.next().await?.json()?;
+                keys.retain(|it| !seen.contains(it));
+                keys.sort_by_key(|it| it.ends_with("/exit"));
+                for key in &keys {
+                    if let Some((node, name)) =
+                        key.strip_prefix(&prefix).and_then(|it| it.split_once('/'))
+                    {
+                        let response: &mut Response = responses.entry(node.to_owned()).or_default();
+                        if name != "ack" {
+                            let value =
+                                api.read_key(key).await?.map(|it| it.value()).unwrap_or_default();
+                            response.print(node, name, &value, terminal);
+                        } else if self.verbose {
+                            terminal.line(format!("==> {node}: acknowledged"));
+                        }
+                    }
+                    seen.insert(key.clone());
                 }
+                Ok::<_, RequestError>(has_waited && keys.is_empty())
+            };
+            match round.await {
+                Ok(true) => return Ok(responses),
+                Ok(false) => {}
+                // A long failure ends the session, and with it the command.
+                Err(error) if error.is_transient() => _ = changes.fail(),
+                Err(error) => return Err(error),
             }
         }
     }

@@ -70,7 +70,7 @@ impl Lock {
         let Some(program) = self.shell.program(args).filter(|_| !prefix.is_empty()) else {
             return Err(Failure::new("Key prefix and child command must be specified"));
         };
-        let (client, _) = Client::connect(&self.target, terminal)?;
+        let (client, _) = Client::reach(&self.target, terminal)?;
         let resource = if limit == 1 {
             self.trace(terminal, &format!("Setting up lock at path: {prefix}/{LOCK_KEY}"));
             Resource::Lock(format!("{prefix}/{LOCK_KEY}"))

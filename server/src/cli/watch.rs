@@ -62,13 +62,19 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let plan = self.plan()?;
-        let (client, _) = Client::connect(&self.target, terminal)?;
+        let (client, node) = Client::reach(&self.target, terminal)?;
 
+        let mut watcher = Watcher::new(client.api.clone(), plan);
         if self.stream {
+            // A stream omits what its token may not see.
+            if node.is_err()
+                && let Step::Failed { error, .. } = block_on(&client.runtime, watcher.step())
+            {
+                return Err(format!("Error following changes: {error}").into());
+            }
             return self.print_changes(&client, terminal);
         }
         let program = self.shell.program(&self.args);
-        let mut watcher = Watcher::new(client.api.clone(), plan);
         block_on(&client.runtime, async {
             let mut signals = Signals::new([]).map_err(|it| format!("Error watching: {it}"))?;
             let mut is_ready = false;
@@ -82,6 +88,14 @@ impl Watch {
                 };
                 let change = match step {
                     Step::Changed(change) => change,
+                    // A handler waits for its permissions only if the token is known to be valid.
+                    Step::Failed { error, .. }
+                        if watcher.is_forbidden()
+                            && !is_ready
+                            && (program.is_none() || node.is_err()) =>
+                    {
+                        return Err(format!("Error querying Consul agent: {error}").into());
+                    }
                     Step::Failed { error, retry } => {
                         let message = watcher.describe_failure(&error, retry);
                         terminal.note(format!("{} [ERROR] watch.watch: {message}", log::now()));

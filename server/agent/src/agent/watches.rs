@@ -60,7 +60,8 @@ async fn run(mut watcher: Watcher, handler: Handler) {
                 if let Err(error) = result {
                     error!(watch_handler = name, %error, "Failed to run watch handler");
                 }
-                debug!(watch_handler = name, output, "watch handler output");
+                // The output may repeat stored values, which readers of the log and of debug bundles must not see.
+                debug!(watch_handler = name, output_bytes = output.len(), "watch handler has run");
             }
         }
     }

@@ -68,7 +68,7 @@ impl Host {
                 is_default,
             })
         });
-        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = tribune_client::host_name();
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
             .unwrap_or_default()
             .trim()

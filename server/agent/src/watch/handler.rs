@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
+use tribune_base::secret::RedactedUrl;
 use tribune_client::supervisor::{ProcessGroup, Terms};
 use tribune_io::fetch::Request;
 use tribune_io::tail;
@@ -64,13 +65,19 @@ impl Handler {
         }
     }
 
-    /// Returns the name of the handler for the log.
+    /// Returns the name of the handler for the log. Its arguments, variables and path may be secret.
     pub fn name(&self) -> String {
-        match self {
-            Self::Program(Program::Words(words)) => format!("{words:?}"),
-            Self::Program(Program::Shell(line)) => line.clone(),
-            Self::Http(http) => http.url.clone(),
-        }
+        let first = match self {
+            Self::Program(Program::Words(words)) => words.first().map_or("", String::as_str),
+            Self::Program(Program::Shell(line)) => line,
+            Self::Http(http) => return RedactedUrl::origin(&http.url).to_string(),
+        };
+        first
+            .trim_start()
+            .split(|it: char| it.is_whitespace() || it == '=')
+            .next()
+            .unwrap_or_default()
+            .to_owned()
     }
 }
 
@@ -153,13 +160,14 @@ impl Http {
         let failed = |text| (String::new(), Err(HandlerError::Http(text)));
         match request.send(&Connector::default(), self.timeout).await {
             Ok(response) if response.status.is_success() => (response.summary(&request), Ok(())),
-            Ok(response) => failed(response.summary(&request)),
-            Err(error) => failed(error.to_string()),
+            // The body may repeat the change.
+            Ok(response) => failed(format!("the response has the status {}", response.status)),
+            Err(error) => failed(error.reason),
         }
     }
 }
 
-/// The maximum size of the output to log, in bytes.
+/// The maximum size of the output to keep, in bytes.
 const OUTPUT_MAX: usize = 4 * 1024;
 
 #[cfg(test)]

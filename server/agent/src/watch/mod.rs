@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   parameters ──> [ plan ] ──> [ run ] <── blocking queries ──> agent
-//!                                 │  progress: is the response a change? which index comes next?
+//!                                 │  progress: is the response a change?
 //!                                 │  form: formats the value like the original
 //!                                 └──> standard output, or [ handler ]
 //! ```

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::Method;
 use serde_json::Value;
-use tokio::time::sleep;
 
 use super::form;
 use super::plan::{Kind, Plan};
 use super::progress::{Change, Progress};
-use crate::client::{ApiClient, Reply};
+use crate::client::follow::BlockingQuery;
+use crate::client::hidden::Listed;
+use crate::client::{ApiClient, RequestError};
 
 /// Watches the data of one plan at one agent.
 #[derive(Clone, Debug)]
@@ -18,8 +17,8 @@ pub struct Watcher {
     api: ApiClient,
     plan: Plan,
     progress: Progress,
-    /// The pause before the next request.
-    pause: Duration,
+    query: BlockingQuery,
+    is_forbidden: bool,
 }
 
 /// The result of waiting for a change.
@@ -44,25 +43,34 @@ impl Watcher {
             api.headers.retain(|it| it.0 != TOKEN);
             api.headers.push((TOKEN, plan.token.clone()));
         }
-        Self { api, plan, progress: Progress::default(), pause: Duration::ZERO }
+        let (path, query) = plan.request().unwrap_or_default();
+        let query =
+            BlockingQuery::new(&api, &path, &Vec::from_iter(query.iter().map(|it| (it.0, &*it.1))));
+        Self { api, plan, progress: Progress::default(), query, is_forbidden: false }
     }
 
     /// Waits for the next change or failure.
     pub async fn step(&mut self) -> Step {
-        sleep(std::mem::take(&mut self.pause)).await;
-        loop {
-            match self.request().await {
-                Ok((index, value)) => {
-                    if let Some(change) = self.progress.answered(index, value) {
-                        return Step::Changed(change);
-                    }
-                }
-                Err(error) => {
-                    self.pause = self.progress.failed();
-                    return Step::Failed { error, retry: self.pause };
-                }
+        let error = loop {
+            if let Err(error) = self.plan.request() {
+                self.query.retry.wait().await;
+                break error;
             }
-        }
+            let result = self.next_answer().await;
+            self.is_forbidden = result.as_ref().is_err_and(RequestError::is_forbidden);
+            match result {
+                Ok(Some(change)) => return Step::Changed(change),
+                Ok(None) => {}
+                Err(error) => break error.to_string(),
+            }
+        };
+        self.progress.forget();
+        Step::Failed { error, retry: self.query.fail() }
+    }
+
+    /// Whether the last step has failed because of the token.
+    pub const fn is_forbidden(&self) -> bool {
+        self.is_forbidden
     }
 
     /// Formats a failure of [`step`](Self::step) as one line.
@@ -72,29 +80,37 @@ impl Watcher {
         format!("Watch errored: type={kind} error={error:?} retry={retry}")
     }
 
-    /// Requests the value after the last known index, or the current value if none is known.
-    async fn request(&self) -> Result<(u64, Value), String> {
-        let (path, query) = self.plan.request()?;
-        let known = self.progress.index();
-        let index = known.map(|it| it.to_string());
-        let mut query: Vec<_> = query.iter().map(|(name, it)| (*name, it.as_str())).collect();
-        query.extend(index.iter().map(|it| ("index", it.as_str())));
-        let reply = self.api.request(&Method::GET, &path, &query, Bytes::new()).await;
-        let reply = reply.map_err(|error| error.to_string())?;
-        let index = reply.index.unwrap_or(0);
-        let value = form::shape(&self.plan.kind, self.value(reply)?);
-        Ok(match (&self.plan.kind, known) {
-            (Kind::Event(_), Some(known)) => (index, form::events_after(known, value)),
-            _ => (index, value),
-        })
-    }
-
-    fn value(&self, reply: Reply) -> Result<Value, String> {
-        // Only requests for keys return 404. It means that no key matches.
-        if reply.status == 404 && matches!(self.plan.kind, Kind::Key(_) | Kind::KeyPrefix(_)) {
-            return Ok(Value::Null);
+    /// Returns the next answer, if it is a change.
+    async fn next_answer(&mut self) -> Result<Option<Change>, RequestError> {
+        let (kind, known) = (&self.plan.kind, self.query.index);
+        let reply = self.query.next().await?;
+        if let Some(listed) = listed(kind) {
+            self.api.refuse_hidden(&reply, listed).await?;
         }
-        reply.json().map_err(|error| error.to_string())
+        let index = reply.index.unwrap_or(0);
+        // Only requests for keys return 404. It means that no key matches.
+        let value =
+            form::shape(kind, if reply.status == 404 { Value::Null } else { reply.json()? });
+        if known == 0 || !matches!(kind, Kind::Event(_)) {
+            return Ok(self.progress.answered(index, value));
+        }
+        Ok((known != self.query.index)
+            .then(|| self.progress.answered(index, form::events_after(known, value)))
+            .flatten())
+    }
+}
+
+/// The list that must not be empty only because of access rules. A single key is refused instead, and the events and
+/// failing checks that a token sees are often none.
+fn listed(kind: &Kind) -> Option<Listed<'_>> {
+    match kind {
+        Kind::KeyPrefix(prefix) => Some(Listed::Keys(prefix)),
+        Kind::Service { service, .. } | Kind::ServiceChecks(service) => {
+            Some(Listed::Service(service))
+        }
+        Kind::Services => Some(Listed::Services),
+        Kind::Nodes => Some(Listed::Nodes),
+        Kind::Key(_) | Kind::StateChecks(_) | Kind::Event(_) => None,
     }
 }
 

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use hyper::Method;
 use tokio::runtime::{Builder, Runtime};
 use tribune_base::json;
+use tribune_base::secret::Secret;
 use tribune_io::tls::{Connector, Files, FilesError};
 use tribune_local::definition::Tls;
 
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
-use crate::{ApiClient, Endpoint, UnknownScheme};
+use crate::reload::Reloaded;
+use crate::{ApiClient, ClientState, Endpoint, TOKEN, UnknownScheme};
 pub use crate::{Reply, RequestError};
 
 /// Sends requests to one agent.
@@ -64,9 +66,9 @@ impl Client {
         if flag(terminal, "CONSUL_HTTP_SSL") == Some(true) {
             endpoint = endpoint.over_tls();
         }
-        let mut headers = Vec::new();
-        if let Some(token) = token(target, terminal)? {
-            headers.push(("X-Consul-Token", token));
+        let (mut headers, state) = (Vec::new(), ClientState::default());
+        if let Some(token) = token(target, terminal, &state)? {
+            headers.push((TOKEN, token));
         }
         if let Some(auth) = terminal.env("CONSUL_HTTP_AUTH") {
             let auth = if auth.contains(':') { auth.to_owned() } else { format!("{auth}:") };
@@ -79,18 +81,36 @@ impl Client {
         if target.stale {
             shared.push(("stale", String::new()));
         }
-        let connector = Connector::new(&files(target, terminal))?;
+        let files = files(target, terminal);
+        let paths = [&files.ca_file, &files.ca_path, &files.cert_file, &files.key_file]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect();
+        let connector =
+            state.follow_connector(Reloaded::new(paths, move || Connector::new(&files))?);
         let tls = tls(target, terminal);
-        Ok(ApiClient { endpoint, headers, shared, connector, tls })
+        Ok(ApiClient { endpoint, headers, shared, connector, tls, state })
     }
 
     /// Creates a client and checks that its agent answers. Also returns the name of the agent's node.
     pub fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<(Self, String), Failure> {
+        let (client, node) = Self::reach(target, terminal)?;
+        Ok((client, node.map_err(|it| not_queried(&it))?))
+    }
+
+    /// Like [`connect`](Self::connect), for a command that works without `agent:read`, and so without the name.
+    pub fn reach(
+        target: &Target,
+        terminal: &Terminal<'_>,
+    ) -> Result<(Self, Result<String, RequestError>), Failure> {
         let client = Self::new(target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let agent = client.get("/v1/agent/self", &[]).and_then(Reply::json::<serde_json::Value>);
-        let agent = agent.map_err(|error| format!("Error querying Consul agent: {error}"))?;
-        Ok((client, agent["Config"]["NodeName"].as_str().unwrap_or_default().to_owned()))
+        match agent.map(|it| it["Config"]["NodeName"].as_str().unwrap_or_default().to_owned()) {
+            Err(error) if !error.is_forbidden() => Err(not_queried(&error)),
+            node => Ok((client, node)),
+        }
     }
 
     /// Sends a GET request.
@@ -122,6 +142,10 @@ impl Client {
     ) -> Result<Reply, RequestError> {
         self.runtime.block_on(self.api.request(method, path, query, body))
     }
+}
+
+fn not_queried(error: &RequestError) -> Failure {
+    format!("Error querying Consul agent: {error}").into()
 }
 
 /// Returns the files with the trusted authorities and the client's own certificate.
@@ -157,7 +181,11 @@ fn flag(terminal: &Terminal<'_>, name: &str) -> Option<bool> {
     }
 }
 
-fn token(target: &Target, terminal: &Terminal<'_>) -> Result<Option<String>, TargetError> {
+fn token(
+    target: &Target,
+    terminal: &Terminal<'_>,
+    state: &ClientState,
+) -> Result<Option<String>, TargetError> {
     if let Some(token) = &target.token {
         return Ok(Some(token.clone()).filter(|it| !it.is_empty()));
     }
@@ -165,12 +193,17 @@ fn token(target: &Target, terminal: &Terminal<'_>) -> Result<Option<String>, Tar
     let Some(path) = file else {
         return Ok(terminal.env("CONSUL_HTTP_TOKEN").map(str::to_owned));
     };
+    let own = path.to_owned();
+    Ok(Some(state.follow_token(Reloaded::new(vec![path.into()], move || read_token(&own))?).0))
+}
+
+fn read_token(path: &str) -> Result<Secret, TargetError> {
     let text = crate::text::read(path).map_err(|error| TargetError::TokenFile {
         path: path.to_owned(),
         reason: describe(&error),
     })?;
     match text.trim() {
         "" => Err(TargetError::TokenEmpty(path.to_owned())),
-        token => Ok(Some(token.to_owned())),
+        token => Ok(Secret(token.to_owned())),
     }
 }

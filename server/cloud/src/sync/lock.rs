@@ -7,11 +7,12 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use tribune_api::v1::diagnosis::SYNC_MARK;
 use tribune_client::ApiClient;
+use tribune_client::follow::BlockingQuery;
 use tribune_client::kv::{self, Pair};
 use tribune_client::session::{Session, Settings};
 use tribune_kubernetes::{Kind, Lock};
 
-use super::{Status, Sync, call};
+use super::{Status, Sync, ask, call};
 
 /// Why a sync does not write.
 pub(super) enum Ended {
@@ -40,7 +41,7 @@ pub async fn remove(api: &ApiClient, node: &str) -> Result<(), String> {
     if cluster_of(api, node).await?.flatten().is_none() {
         return Err(format!("the token sees no node {node} that a sync has created"));
     }
-    if read(api, node, 0).await?.1.is_some_and(|it| it.session.is_some()) {
+    if read(api, node).await?.is_some_and(|it| it.session.is_some()) {
         return Err(format!("a sync is writing the node {node}. Stop it first"));
     }
     call(api, &Method::PUT, "/v1/catalog/deregister", &[], &json!({ "Node": node }).to_string())
@@ -57,11 +58,10 @@ impl Sync<'_> {
             Some(it) => it.clone(),
             None => self.cluster.insert(self.identify_cluster().await?).clone(),
         };
-        let (mut index, mut is_standby) = (0, false);
+        let (mut changes, mut is_standby) = (follow(api, node), false);
         loop {
             self.claim_node(&cluster).await?;
-            let (newest, pair) = read(api, node, index).await?;
-            match (pair.and_then(|it| it.session), &self.session) {
+            match (read(api, node).await?.and_then(|it| it.session), &self.session) {
                 (None, _) => break,
                 (Some(holder), own) if own.as_ref().is_none_or(|it| it.id == holder) => {
                     call(api, &Method::PUT, &format!("/v1/session/destroy/{holder}"), &[], "")
@@ -73,7 +73,8 @@ impl Sync<'_> {
                 }
                 (Some(_), _) => {}
             }
-            (index, is_standby) = (newest, true);
+            is_standby = true;
+            changes.next().await.map_err(|it| format!("Tribune: {it}"))?;
         }
         let name = "tribune sync kubernetes".to_owned();
         let settings = Settings { name, ttl: TTL, lock_delay: Duration::ZERO, deletes_keys: false };
@@ -138,20 +139,15 @@ async fn cluster_of(api: &ApiClient, node: &str) -> Result<Option<Option<String>
     Ok(nodes.get(0).map(mark))
 }
 
-/// Reads the lock once its index is greater than `index`, or after a while. A query that waits reads it as a prefix,
-/// because a restore raises the index of each list, but not that of a key which stays.
-pub(super) async fn read(
-    api: &ApiClient,
-    node: &str,
-    index: u64,
-) -> Result<(u64, Option<Pair>), String> {
-    let (key, known) = (key(node), index.to_string());
-    let waiting = [("recurse", ""), ("index", &known), ("wait", "30s")];
-    let query = if index == 0 { &[][..] } else { &waiting };
-    let found = timeout(TTL * 4, api.read_keys(&key, query)).await;
-    let (index, pairs) =
-        found.map_err(|_| "Tribune does not answer")?.map_err(|it| format!("Tribune: {it}"))?;
-    Ok((index, pairs.into_iter().find(|it| it.key == key)))
+/// Reads the key of the lock.
+pub(super) async fn read(api: &ApiClient, node: &str) -> Result<Option<Pair>, String> {
+    let pairs = ask(api, &Method::GET, &kv::path(&key(node)), &[], "").await?.pairs();
+    Ok(pairs.map_err(|it| format!("Tribune: {it}"))?.pop())
+}
+
+/// Follows the lock as a prefix, because a restore raises the index of each list, but not that of a key which stays.
+pub(super) fn follow(api: &ApiClient, node: &str) -> BlockingQuery {
+    BlockingQuery::new(api, &kv::path(&key(node)), &[("recurse", "")])
 }
 
 impl From<String> for Ended {

@@ -84,7 +84,7 @@ pub async fn reports(api: &ApiClient) -> Result<Vec<Report>, String> {
         let checks = call(api, &Method::GET, &format!("/v1/health/node/{node}"), &[], "").await?;
         let checks = checks.as_array().map(Vec::as_slice).unwrap_or_default();
         let counts = (checks.len(), checks.iter().filter(|it| it["Status"] == "passing").count());
-        let held = lock::read(api, node, 0).await?.1.filter(|it| it.session.is_some());
+        let held = lock::read(api, node).await?.filter(|it| it.session.is_some());
         let status = held
             .map(|it| serde_json::from_slice(&it.value()).unwrap_or_else(|_| Status::starting()));
         reports.push(Report { node: node.to_owned(), counts, status });

@@ -6,7 +6,7 @@
 mod plan;
 pub(crate) mod read;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{Instant, sleep, sleep_until};
-use tribune_client::events::Events;
-use tribune_client::{ApiClient, RequestError};
+use tokio::time::{Instant, sleep_until};
+use tribune_base::backoff::Backoff;
+use tribune_client::ApiClient;
+use tribune_client::follow::ChangeStream;
+use tribune_client::retry::Retry;
 
 use crate::data::{Answer, Data, Outage, Part};
 use crate::log::Level;
-use crate::progress::Backoff;
 use crate::source::{Place, Source, What};
 use plan::{Plan, Stream};
 use read::{Failure, Reader};
@@ -262,39 +263,21 @@ async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Bac
         Stream::Health(service) => (format!("/v1/changes/health/{service}"), &[]),
         Stream::Nodes => ("/v1/changes/nodes/".to_owned(), &[]),
     };
-    let mut failures = 0;
+    let (mut changes, mut is_connected) = (ChangeStream::new(&api, &path, query), false);
+    changes.retry = Retry::new(backoff);
     loop {
-        let (mut events, mut is_first) = (Events::default(), true);
-        let heard = Cell::new(Instant::now());
-        let follow = api.follow(&path, query, |bytes| {
-            heard.set(Instant::now());
-            if std::mem::take(&mut is_first) {
-                shared.change(|it| it.on_gap(&stream));
-            }
-            let mut lines = Vec::new();
-            events.read(bytes, &mut lines)?;
-            for data in lines.split_inclusive(|it| *it == b'\n') {
-                shared.change(|it| it.on_event(&stream, data));
-            }
-            Ok(())
-        });
-        let silence = async {
-            while heard.get().elapsed() < SILENCE_MAX {
-                sleep_until(heard.get() + SILENCE_MAX).await;
-            }
-        };
-        tokio::select! {
-            ended = follow => if let Err(RequestError::Status { status: 403, .. }) = ended {
-                shared.change(|it| it.on_refusal(&stream));
-            },
-            () = silence => {}
+        let result = changes.next().await;
+        // After a failure, the read finds out why, and stands in for a stream that cannot begin.
+        if !std::mem::replace(&mut is_connected, result.is_ok()) || result.is_err() {
+            shared.change(|it| it.on_gap(&stream));
         }
-        // The read finds out why, and stands in for a stream that cannot begin.
-        shared.change(|it| it.on_gap(&stream));
-        failures = if is_first { failures + 1 } else { 1 };
-        sleep(backoff.pause(failures)).await;
+        changes.skip_missed();
+        match result {
+            Ok(lines) => lines
+                .split_inclusive(|it| *it == b'\n')
+                .for_each(|data| shared.change(|it| it.on_event(&stream, data))),
+            Err(error) if error.is_forbidden() => shared.change(|it| it.on_refusal(&stream)),
+            Err(_) => {}
+        }
     }
 }
-
-/// A stream has an event at least every ten seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(30);

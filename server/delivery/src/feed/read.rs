@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tribune_client::connection::Connection;
+use tribune_client::hidden::{Hidden, Listed};
 use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
 
 use super::plan::{self, OPERATIONS_MAX};
@@ -54,24 +55,6 @@ struct Rows {
     refusals: BTreeMap<What, String>,
 }
 
-/// What an answer tells about access rules.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Access {
-    Open,
-    Restricted,
-    Filtered,
-}
-
-impl Access {
-    const fn of(reply: &Reply) -> Self {
-        match (reply.is_filtered, reply.denies_by_default) {
-            (true, _) => Self::Filtered,
-            (_, true) => Self::Restricted,
-            _ => Self::Open,
-        }
-    }
-}
-
 impl Reader {
     pub(crate) fn new(api: ApiClient) -> Self {
         Self {
@@ -103,12 +86,18 @@ impl Reader {
         {
             let mut rows = Rows::default();
             match self.transaction(&operations, &mut rows).await {
-                Ok(index) => {
+                Ok((index, hidden)) => {
                     rows.refuse_omitted(&operations);
-                    return Ok((index, rows));
+                    // A folder that stands for many keys does not show which of them are forbidden.
+                    if hidden == Hidden::No
+                        || keys.len() <= OPERATIONS_MAX
+                            && self.confirm_prefixes(keys, &mut rows).await?
+                    {
+                        return Ok((index, rows));
+                    }
                 }
                 Err(Failure::Outage(error)) => return Err(error),
-                // A transaction refuses a prefix under which the token may not read every possible key.
+                // Separate requests find out which source is refused.
                 Err(Failure::Refusal(_)) => {}
             }
         }
@@ -123,6 +112,25 @@ impl Reader {
         }
     }
 
+    /// A transaction leaves forbidden keys out, so this reads each prefix again that seems to lack keys. Returns whether
+    /// these reads agree with `rows`.
+    async fn confirm_prefixes(&mut self, keys: &[What], rows: &mut Rows) -> Result<bool, String> {
+        for what in keys {
+            if let What::Prefix(prefix) = what
+                && least_depth(prefix, &mut rows.by_key.values()) != Some(0)
+            {
+                let mut alone = Rows::default();
+                match self.prefix(prefix, &mut alone).await {
+                    Ok(_) if alone.answer(what) == rows.answer(what) => {}
+                    Ok(_) => return Ok(false),
+                    Err(Failure::Outage(error)) => return Err(error),
+                    Err(Failure::Refusal(error)) => _ = rows.refusals.insert(what.clone(), error),
+                }
+            }
+        }
+        Ok(true)
+    }
+
     async fn separately(&mut self, keys: &[What]) -> Result<(u64, Rows), String> {
         let (singles, prefixes): (Vec<_>, Vec<_>) =
             keys.iter().cloned().partition(|it| matches!(it, What::Key(_)));
@@ -134,7 +142,7 @@ impl Reader {
             let read = match piece {
                 [What::Prefix(prefix)] => self.prefix(prefix, &mut rows).await,
                 [What::Key(key)] if is_plain => self.key(key, &mut rows).await,
-                _ => self.transaction(piece, &mut rows).await,
+                _ => self.transaction(piece, &mut rows).await.map(|it| it.0),
             };
             match read {
                 Ok(at) => index = index.max(at),
@@ -150,7 +158,11 @@ impl Reader {
         Ok((index, rows))
     }
 
-    async fn transaction(&mut self, keys: &[What], rows: &mut Rows) -> Result<u64, Failure> {
+    async fn transaction(
+        &mut self,
+        keys: &[What],
+        rows: &mut Rows,
+    ) -> Result<(u64, Hidden), Failure> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Results {
@@ -164,9 +176,9 @@ impl Reader {
         let reply = self.request(&Method::PUT, "/v1/txn", &[], body.into()).await?;
         self.lacks_verb |=
             reply.status != 200 && String::from_utf8_lossy(&reply.body).contains("unknown KV verb");
-        let index = reply.index.unwrap_or_default();
+        let (index, hidden) = (reply.index.unwrap_or_default(), self.api.hidden_in(&reply));
         rows.add(reply.json::<Results>()?.results.into_iter().flat_map(BTreeMap::into_values));
-        Ok(index)
+        Ok((index, hidden))
     }
 
     async fn key(&mut self, key: &str, rows: &mut Rows) -> Result<u64, Failure> {
@@ -181,28 +193,24 @@ impl Reader {
     async fn prefix(&mut self, prefix: &str, rows: &mut Rows) -> Result<u64, Failure> {
         let reply = self.get(&kv::path(prefix), &[("recurse", "")]).await?;
         let index = reply.index.unwrap_or_default();
-        let mut access = Access::of(&reply);
+        let mut hidden = self.api.hidden_in(&reply);
         // Without an index, the answer is from something other than an agent, such as a proxy.
         let found: Vec<Row> =
             if reply.status == 404 && reply.index.is_some() { Vec::new() } else { reply.json()? };
-        let what = What::Prefix(prefix.to_owned());
-        let listed = found
-            .iter()
-            .filter(|it| what.covers(&it.key) && it.key != prefix && !it.key.ends_with('/'));
-        let depth = listed
-            .map(|it| it.key[prefix.len()..].trim_start_matches('/').matches('/').count())
-            .min();
+        let depth = least_depth(prefix, &mut found.iter());
         let folder = kv::path(format!("{}/", prefix.trim_end_matches('/')).trim_start_matches('/'));
-        let sample = format!("{folder}-");
         // A long answer counts as filtered under any rules, and so does one with a hidden neighbour.
-        if access == Access::Filtered && depth != Some(0) && !found.is_empty() {
+        if hidden == Hidden::Yes && depth != Some(0) && !found.is_empty() {
             let names = self.get(&folder, &[("keys", ""), ("separator", "/")]).await?;
-            access = names.ok().map_or(access, |it| Access::of(&it));
+            hidden = names.ok().map_or(hidden, |it| self.api.hidden_in(&it));
         }
         match depth {
-            None => self.confirm_empty(access, &sample).await?,
+            None => self.confirm_empty(hidden, Listed::Keys(prefix)).await?,
             Some(0) => {}
-            Some(_) => self.confirm_inner(what, access, &sample).await?,
+            Some(_) => {
+                self.confirm_inner(What::Prefix(prefix.to_owned()), hidden, Listed::Keys(prefix))
+                    .await?
+            }
         }
         rows.add(found);
         Ok(index)
@@ -211,11 +219,14 @@ impl Reader {
     /// Reads a source other than a key or a prefix.
     pub(super) async fn other(&mut self, what: &What) -> Result<String, Failure> {
         match what {
-            What::Health { service, near } => {
-                Ok(self.list(&format!("/v1/health/service/{service}"), near).await?.0)
+            What::Health { service, near } => Ok(self
+                .list(&format!("/v1/health/service/{service}"), near, Listed::Service(service))
+                .await?
+                .0),
+            What::Services => Ok(self.list("/v1/catalog/services", "", Listed::Services).await?.0),
+            What::Nodes { near } => {
+                Ok(self.list("/v1/catalog/nodes", near, Listed::Nodes).await?.0)
             }
-            What::Services => Ok(self.list("/v1/catalog/services", "").await?.0),
-            What::Nodes { near } => Ok(self.list("/v1/catalog/nodes", near).await?.0),
             What::Node(name) => self.node(name).await,
             What::Datacenters { only_reachable } => {
                 let all: Vec<String> = self.get("/v1/catalog/datacenters", &[]).await?.json()?;
@@ -237,10 +248,11 @@ impl Reader {
     /// An agent that restarts removes its node, and then registers the node and each service again. That is an outage.
     async fn node(&mut self, name: &str) -> Result<String, Failure> {
         let full = if name.is_empty() { self.own_name().await? } else { name.to_owned() };
-        let (text, access) = self.list(&format!("/v1/catalog/node/{full}"), "").await?;
+        let (text, hidden) =
+            self.list(&format!("/v1/catalog/node/{full}"), "", Listed::Nodes).await?;
         let node: Value = serde_json::from_str(&text).unwrap_or_default();
         if node["Services"] == json!({}) {
-            self.confirm_inner(What::Node(name.to_owned()), access, "/v1/catalog/services").await?;
+            self.confirm_inner(What::Node(name.to_owned()), hidden, Listed::Services).await?;
         }
         let is_absent = text.trim() == "null";
         let is_returning = self.absent_at.is_some_and(|it| it.elapsed() < REGISTRATION_MAX);
@@ -275,53 +287,44 @@ impl Reader {
     }
 
     /// Reads rows of the catalog.
-    async fn list(&mut self, path: &str, near: &str) -> Result<(String, Access), Failure> {
+    async fn list(
+        &mut self,
+        path: &str,
+        near: &str,
+        listed: Listed<'_>,
+    ) -> Result<(String, Hidden), Failure> {
         // `leader` overrides an agent's `discovery_max_stale`: an answer must be as new as the event that caused it.
         let mut query = Vec::from_iter(self.max_stale.is_none().then_some(("leader", "")));
         query.extend((!near.is_empty()).then_some(("near", near)));
         let reply = self.get(path, &query).await?.ok()?;
-        if is_empty(&reply) {
-            // A catalog always has the servers, as nodes and as a service.
-            let table = if path.starts_with("/v1/catalog/node") { "nodes" } else { "services" };
-            self.confirm_empty(Access::of(&reply), &format!("/v1/catalog/{table}")).await?;
+        let hidden = self.api.hidden_in(&reply);
+        if reply.lists_nothing() {
+            self.confirm_empty(hidden, listed).await?;
         }
-        Ok((String::from_utf8_lossy(&reply.body).into_owned(), Access::of(&reply)))
+        Ok((String::from_utf8_lossy(&reply.body).into_owned(), hidden))
     }
 
     /// Examines an empty list inside of an answer, which only some templates use.
     async fn confirm_inner(
         &mut self,
         what: What,
-        access: Access,
-        sample: &str,
+        hidden: Hidden,
+        listed: Listed<'_>,
     ) -> Result<(), Failure> {
-        match self.confirm_empty(access, sample).await {
+        match self.confirm_empty(hidden, listed).await {
             Err(Failure::Refusal(_)) => _ = self.hiding.insert(what),
             other => other?,
         }
         Ok(())
     }
 
-    /// Refuses an answer that is empty only because of access rules. A request without a token does not learn that
-    /// rows are hidden, so it also reads the path `sample`, which must be neither refused nor an empty list.
-    async fn confirm_empty(&mut self, access: Access, sample: &str) -> Result<(), Failure> {
-        if access == Access::Filtered {
-            let of_nodes = ". Instances also need node:read on their nodes";
-            let hint = if sample == "/v1/catalog/services" { of_nodes } else { "" };
-            return Err(Failure::Refusal(format!(
-                "the access rules of the token hide all of it{hint}"
-            )));
-        }
-        if access == Access::Restricted && self.api.token().is_none() {
-            let reply = self.get(sample, &[]).await?;
-            if reply.status == 403 || is_empty(&reply) {
-                return Err(Failure::Refusal("it needs a token".to_owned()));
-            }
-            if reply.status != 404 {
-                reply.ok()?;
-            }
-        }
-        Ok(())
+    /// Refuses a list that is empty only because of access rules.
+    async fn confirm_empty(&self, hidden: Hidden, listed: Listed<'_>) -> Result<(), Failure> {
+        let api = self
+            .api
+            .with_parameters(self.max_stale.as_deref().map(|it| ("max_stale", it)).as_slice());
+        let reason = in_time(api.why_hidden(hidden, listed)).await??;
+        reason.map_or(Ok(()), |it| Err(Failure::Refusal(it.to_owned())))
     }
 
     async fn get(&mut self, path: &str, query: &[(&str, &str)]) -> Result<Reply, Failure> {
@@ -337,9 +340,10 @@ impl Reader {
     ) -> Result<Reply, Failure> {
         let mut query = query.to_vec();
         query.extend(self.max_stale.as_deref().map(|it| ("max_stale", it)));
-        let reply = self.connection.request(&self.api, method, path, &query, body);
-        let late = |_| Failure::Outage(format!("no answer within {} s", TIMEOUT.as_secs()));
-        let reply = tokio::time::timeout(TIMEOUT, reply).await.map_err(late)?;
+        if let Some(pause) = Some(self.api.retry_after()).filter(|it| !it.is_zero()) {
+            tokio::time::sleep(pause).await;
+        }
+        let reply = in_time(self.connection.request(&self.api, method, path, &query, body)).await?;
         Ok(reply.inspect_err(|_| self.absent_at = Some(Instant::now()))?)
     }
 }
@@ -397,8 +401,18 @@ fn unless_refused<T: Default>(read: Result<T, Failure>) -> Result<T, Failure> {
     if let Err(Failure::Refusal(_)) = read { Ok(T::default()) } else { read }
 }
 
-fn is_empty(reply: &Reply) -> bool {
-    matches!(reply.body.trim_ascii(), b"[]" | b"{}" | b"null")
+/// The least number of folders between a prefix and its keys. `None`: it has no keys.
+fn least_depth(prefix: &str, rows: &mut dyn Iterator<Item = &Row>) -> Option<usize> {
+    let what = What::Prefix(prefix.to_owned());
+    let listed = rows.filter(|it| {
+        it.modify_index != 0 && what.covers(&it.key) && it.key != prefix && !it.key.ends_with('/')
+    });
+    listed.map(|it| it.key[prefix.len()..].trim_start_matches('/').matches('/').count()).min()
+}
+
+async fn in_time<T>(request: impl Future<Output = T>) -> Result<T, Failure> {
+    let late = |_| Failure::Outage(format!("no answer within {} s", TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, request).await.map_err(late)
 }
 
 fn file(path: &Path, sandbox: Option<&Path>) -> io::Result<String> {

@@ -7,10 +7,10 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
+use tribune_base::backoff::Backoff;
 
 use super::Kind;
 use super::block::Block;
-use crate::progress::Backoff;
 use crate::template::Environment;
 
 /// The settings of the connection, as the variables that the other commands know: `CONSUL_HTTP_ADDR` and so on.

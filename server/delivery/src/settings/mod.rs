@@ -229,7 +229,7 @@ fn report(top: &mut Block, mode: Mode) -> Taken<Address> {
     }
     // Containers on the host's network have equal names and process ids.
     let random = tribune_io::entropy::draw().map_err(|it| it.to_string())? as u32;
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host = tribune_client::host_name();
     Ok(Some(Address { name, id: id.unwrap_or_else(|| format!("{host}-{random:08x}")) }))
 }
 

@@ -50,7 +50,7 @@ pub(crate) async fn remove_copies(
 async fn clear(api: &ApiClient, side: Side, terminal: &mut Terminal<'_>) -> Result<usize, String> {
     let (mut count, mut before, mut kept) = (0, Vec::new(), BTreeSet::new());
     loop {
-        let catalog = read::catalog(api, side, &mut 0).await?;
+        let catalog = read::catalog(api, side).await?;
         let nodes = catalog.nodes.values().filter(|it| !kept.contains(&it.head.name));
         let left: Vec<_> = nodes.filter_map(Work::clear).collect();
         if left.is_empty() {

@@ -224,7 +224,7 @@ async fn update_record(
 async fn send(apis: &Arc<[ApiClient; 2]>, all: Vec<(Side, Work)>) -> Vec<(Side, String, Outcome)> {
     let (mut running, mut results, mut is_limited) = (JoinSet::new(), Vec::new(), [false; 2]);
     for (side, work) in all {
-        if is_limited[side as usize] {
+        if is_limited[side as usize] || !apis[side as usize].retry_after().is_zero() {
             results.push((side, work.node, Outcome::Limited));
             continue;
         }

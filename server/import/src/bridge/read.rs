@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
@@ -10,9 +9,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tribune_client::ApiClient;
 use tribune_client::command::client::Reply;
+use tribune_client::follow::BlockingQuery;
 use tribune_state::catalog::SERVERS_SERVICE;
 
 use super::catalog::{Catalog, Check, Head, Node, Servers, Service, Side, or_empty};
@@ -62,15 +62,13 @@ impl Summary {
     }
 }
 
-/// Reads a whole catalog as soon as its index is greater than `index`, and updates that.
-pub(super) async fn catalog(
-    api: &ApiClient,
-    side: Side,
-    index: &mut u64,
-) -> Result<Catalog, String> {
-    let reply = get(api, "internal/ui/nodes", *index).await?;
-    *index = reply.index.unwrap_or(0);
-    let summaries: Vec<Summary> = decode(reply)?;
+/// Reads a whole catalog.
+pub(super) async fn catalog(api: &ApiClient, side: Side) -> Result<Catalog, String> {
+    complete(api, side, read(api, SUMMARIES).await?).await
+}
+
+/// Reads the rest of the catalog with these nodes.
+async fn complete(api: &ApiClient, side: Side, summaries: Vec<Summary>) -> Result<Catalog, String> {
     let heads: Vec<Head> = read(api, "catalog/nodes").await?;
     // Each side has servers, so this is an answer for a token without any right.
     if heads.is_empty() {
@@ -92,7 +90,7 @@ pub(super) async fn catalog(
 /// Reads the catalogs of both sides.
 pub(super) async fn catalogs(apis: [&ApiClient; 2]) -> Result<[Catalog; 2], String> {
     let read = async |side: Side| {
-        let catalog = catalog(apis[side as usize], side, &mut 0).await;
+        let catalog = catalog(apis[side as usize], side).await;
         catalog.map_err(|it| format!("Error reading {side}: {it}"))
     };
     tokio::try_join!(read(Side::Consul), read(Side::Tribune)).map(Into::into)
@@ -116,29 +114,24 @@ pub(super) async fn follow(
     out: UnboundedSender<Seen>,
 ) -> Infallible {
     let report = |it| _ = out.send((side, Ok(it)));
-    let mut index = 0;
+    let mut all = http::follow(&api, SUMMARIES, &[], 0);
     loop {
         let round = async {
             while written.try_recv().is_ok() {}
+            let reply = all.next().await;
             if side == Side::Tribune && !probe::is_tribune(&api).await? {
                 return Err(probe::NOT_TRIBUNE.to_owned());
             }
-            let old = index;
-            report(Observation::All(catalog(&api, side, &mut index).await?));
+            let summaries = decode(reply.map_err(|it| it.to_string())?)?;
+            report(Observation::All(complete(&api, side, summaries).await?));
             if side == Side::Tribune {
-                return changes(&api, std::mem::take(&mut index), &mut written, &report).await;
-            }
-            // A proxy that drops the index, or a restored cluster.
-            if index < old.max(1) {
-                index = 0;
-                sleep(RETRY).await;
+                changes(&api, std::mem::take(&mut all.index), &mut written, &report).await?;
             }
             Ok(())
         };
         if let Err(error) = round.await {
             _ = out.send((side, Err(error)));
-            index = 0;
-            sleep(RETRY).await;
+            all.fail();
         }
     }
 }
@@ -151,11 +144,13 @@ async fn changes(
     written: &mut UnboundedReceiver<String>,
     report: &impl Fn(Observation),
 ) -> Result<(), String> {
-    let (mut of_nodes, mut of_health, end) = (index, index, Instant::now() + http::WAIT);
+    let [mut of_nodes, mut of_health] =
+        ["changes/nodes", "changes/health"].map(|it| http::follow(api, it, &[], index));
+    let end = Instant::now() + http::WAIT;
     loop {
         let names = tokio::select! {
-            it = changed(api, "changes/nodes", &mut of_nodes) => it?,
-            it = changed(api, "changes/health", &mut of_health) => it?,
+            it = changed(&mut of_nodes) => it?,
+            it = changed(&mut of_health) => it?,
             Some(name) = written.recv() => Some(BTreeSet::from([name])),
             () = sleep_until(end) => None,
         };
@@ -172,27 +167,21 @@ async fn changes(
 }
 
 /// The names of the nodes with the next changes. `None`: Tribune has forgotten some.
-async fn changed(
-    api: &ApiClient,
-    path: &str,
-    index: &mut u64,
-) -> Result<Option<BTreeSet<String>>, String> {
-    let reply = get(api, path, *index).await?;
+async fn changed(query: &mut BlockingQuery) -> Result<Option<BTreeSet<String>>, String> {
+    let reply = query.next().await.map_err(|it| it.to_string())?;
     if reply.status == 410 {
         return Ok(None);
     }
-    let next = reply.index.unwrap_or(*index);
     let changes: Value = decode(reply)?;
     let name = |change: &Value| {
         let row = &change[if change["New"].is_null() { "Old" } else { "New" }];
         row["Node"].as_str().unwrap_or_else(|| text(&row["Node"], "Node")).to_lowercase()
     };
-    *index = next;
     Ok(Some(items(&changes).iter().map(name).collect()))
 }
 
 async fn node(api: &ApiClient, name: &str) -> Result<Option<Node>, String> {
-    let reply = get(api, &format!("internal/ui/node/{name}"), 0).await?;
+    let reply = ask(api, &format!("internal/ui/node/{name}"), &[]).await?;
     let summary: Option<Summary> = if reply.status == 404 { None } else { decode(reply)? };
     let listed: Option<Listed> = read(api, &format!("catalog/node/{name}")).await?;
     // This endpoint also finds a node by the beginning of its id.
@@ -204,15 +193,7 @@ pub(super) async fn read<T: DeserializeOwned + Default>(
     api: &ApiClient,
     path: &str,
 ) -> Result<T, String> {
-    decode(get(api, path, 0).await?)
-}
-
-async fn get(api: &ApiClient, path: &str, index: u64) -> Result<Reply, String> {
-    if index == 0 {
-        return ask(api, path, &[]).await;
-    }
-    let (index, wait) = (index.to_string(), format!("{}s", http::WAIT.as_secs()));
-    ask(api, path, &[("index", &index), ("wait", &wait)]).await
+    decode(ask(api, path, &[]).await?)
 }
 
 /// Sends a GET request, and repeats it for some time while it exceeds a rate limit.
@@ -221,21 +202,20 @@ pub(super) async fn ask(
     path: &str,
     query: &[(&str, &str)],
 ) -> Result<Reply, String> {
-    let (path, end) = (format!("/v1/{path}"), Instant::now() + http::WAIT);
-    loop {
-        let reply = http::ask(api, &Method::GET, &path, query, Bytes::new()).await?;
-        if !http::is_limited(&reply) || end < Instant::now() {
-            return Ok(reply);
-        }
-        sleep(RETRY).await;
-    }
+    let path = format!("/v1/{path}");
+    http::within(
+        http::WAIT * 3 / 2,
+        &path,
+        api.request_throttled(&Method::GET, &path, query, Bytes::new(), http::WAIT),
+    )
+    .await
 }
 
 fn decode<T: DeserializeOwned + Default>(reply: Reply) -> Result<T, String> {
     reply.json().map(Option::unwrap_or_default).map_err(|it| it.to_string())
 }
 
-const RETRY: Duration = Duration::from_millis(500);
+const SUMMARIES: &str = "internal/ui/nodes";
 /// If more nodes have changed, the whole catalog is read.
 const NODES_MAX: usize = 32;
 /// So many addresses and ids fit into a value of metadata.

@@ -31,7 +31,7 @@ pub(super) async fn save(tribune: &ApiClient, shared: &Shared, index: u64) -> Re
     let query = [("cas", index.as_str())];
     let reply =
         http::ask(tribune, &Method::PUT, &format!("/v1/{PATH}"), &query, body.into()).await?;
-    if http::is_limited(&reply) { Ok(false) } else { reply.json().map_err(failed) }
+    if reply.is_rate_limited() { Ok(false) } else { reply.json().map_err(failed) }
 }
 
 pub(super) async fn delete(tribune: &ApiClient) -> Result<bool, String> {

@@ -76,7 +76,7 @@ pub(super) async fn apply(target: &ApiClient, work: &Work) -> Result<(), Outcome
 
 async fn transact(api: &ApiClient, operations: Value) -> Result<Reply, Outcome> {
     let reply = http::ask(api, &Method::PUT, "/v1/txn", &[], operations.to_string().into()).await?;
-    if http::is_limited(&reply) { Err(Outcome::Limited) } else { Ok(reply) }
+    if reply.is_rate_limited() { Err(Outcome::Limited) } else { Ok(reply) }
 }
 
 impl From<String> for Outcome {

@@ -48,7 +48,9 @@ impl Status {
                 Err(error) if is_last || matches!(error, report::Failure::Refusal(_)) => {
                     return Err(format!("Error reading the reports: {error}").into());
                 }
-                Ok(_) | Err(_) => std::thread::sleep(Duration::from_millis(200)),
+                Ok(_) | Err(_) => std::thread::sleep(
+                    Duration::from_millis(200).max(client.api.retry_after().min(self.timeout)),
+                ),
             }
         }
     }

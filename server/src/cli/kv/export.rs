@@ -1,8 +1,9 @@
 //! `tribune kv export`
 
 use clap::Args;
+use tribune_client::blocking::block_on;
+use tribune_client::hidden::Listed;
 
-use super::get::found;
 use super::{Entry, Pair, key, read};
 use crate::cli::client::Client;
 use crate::cli::target::Target;
@@ -30,10 +31,14 @@ impl Export {
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let reply = read(&client, prefix, &[("recurse", "")]);
-        let reply = reply.map_err(|error| format!("Error querying Consul agent: {error}"))?;
-        let pairs: Vec<Pair> =
-            found(reply).map_err(|error| format!("Error querying Consul agent: {error}"))?;
+        let pairs = read(&client, prefix, &[("recurse", "")]).and_then(|reply| {
+            block_on(&client.runtime, client.api.refuse_hidden(&reply, Listed::Keys(prefix)))?;
+            if reply.is_filtered {
+                terminal.note("Warning: the export lacks any keys that the token may not read");
+            }
+            reply.pairs()
+        });
+        let pairs = pairs.map_err(|error| format!("Error querying Consul agent: {error}"))?;
         let entry =
             |it: Pair| Entry { key: it.key, flags: it.flags, value: it.value.unwrap_or_default() };
         let entries: Vec<_> = pairs.into_iter().map(entry).collect();

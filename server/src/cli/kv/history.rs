@@ -7,6 +7,8 @@ use serde::Deserialize;
 use similar::TextDiff;
 use tribune_base::time::WallTime;
 use tribune_base::{duration, json};
+use tribune_client::blocking::block_on;
+use tribune_client::hidden::{Hidden, Listed};
 
 use super::{Pair, key};
 use crate::cli::client::{Client, Reply, RequestError};
@@ -166,8 +168,20 @@ impl Keys {
         let query = query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
         let query: Vec<_> = query.chain(self.recurse.then_some(("recurse", ""))).collect();
         let is_write = endpoint == "rollback";
-        if is_write { client.put(&path, &query, "") } else { client.get(&path, &query) }
-            .map_err(failed)
+        let reply =
+            if is_write { client.put(&path, &query, "") } else { client.get(&path, &query) };
+        let reply = reply.map_err(failed)?;
+        if self.recurse
+            && reply.lists_nothing()
+            && client.api.hidden_in(&reply) != Hidden::No
+            && block_on(&client.runtime, client.api.is_forbidden(Listed::Keys(self.name()?)))
+                .map_err(failed)?
+        {
+            return Err(Failure::new(
+                "Error! Permission denied: the token lacks key:read on the prefix",
+            ));
+        }
+        Ok(reply)
     }
 }
 

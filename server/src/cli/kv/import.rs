@@ -1,11 +1,14 @@
 //! `tribune kv import`
 
 use std::mem;
+use std::time::Duration;
 
 use clap::Args;
+use hyper::Method;
 use serde_json::Value;
 use serde_json::error::Category;
 use tribune_base::json;
+use tribune_client::blocking::block_on;
 
 use super::{Entry, path};
 use crate::cli::client::Client;
@@ -52,8 +55,16 @@ impl Import {
             entries.into_iter().map(decoded).collect::<Result<Vec<_>, _>>()?
         {
             let query: &[_] = if flags == "0" { &[] } else { &[("flags", flags.as_str())] };
-            let written = client.put(&path(&key), query, value).and_then(|it| it.ok());
-            written
+            let path = path(&key);
+            let written = client.api.request_throttled(
+                &Method::PUT,
+                &path,
+                query,
+                value.into(),
+                Duration::from_mins(1),
+            );
+            block_on(&client.runtime, written)
+                .and_then(|it| it.ok())
                 .map_err(|error| format!("Error! Failed writing data for key {key}: {error}"))?;
             terminal.item(format!("Imported: {key}"));
         }

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tribune_base::backoff::Backoff;
 use tribune_base::duration;
 use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_client::supervisor::{Outcome, ProcessGroup, Terms, input};
 
 use super::resource::{LockError, RETRY, Resource};
 use crate::cli::terminal::Failure;
-use crate::client::ApiClient;
+use crate::client::retry::Retry;
 use crate::client::session::{Session, Settings};
+use crate::client::{ApiClient, Reply};
 use crate::program::Program;
 use crate::signal;
 
@@ -78,6 +80,7 @@ impl Contender {
         let Self { resource, settings, session, signals } = self;
         let deadline = wait_max.map(|it| Instant::now() + it);
         let attempts = async {
+            let mut retry = EACH_SECOND;
             loop {
                 let result = tokio::select! {
                     biased;
@@ -87,8 +90,9 @@ impl Contender {
                 match result {
                     Some(Ok(token)) if session.is_current() => return Ok(token),
                     Some(Err(error)) if !is_transient(&error) => return Err(error),
-                    Some(_) | None => sleep(RETRY).await,
+                    Some(_) | None => _ = retry.fail(&session.api),
                 }
+                retry.wait().await;
                 if !session.renew().await
                     && let Ok(new) = Session::create(&session.api, settings).await
                 {
@@ -169,15 +173,16 @@ impl Contender {
 
 /// Returns the reason as soon as the session no longer holds the resource.
 async fn monitor(resource: &Resource, session: &Session, retries_max: u32) -> String {
-    let (mut index, mut retries) = (0, 0);
+    let mut changes = resource.follow(session);
+    changes.retry = EACH_SECOND;
     loop {
-        match resource.is_held(session, &mut index).await {
-            Ok(true) => retries = 0,
-            Ok(false) => return "the session no longer holds the key".to_owned(),
-            Err(error) if is_transient(&error) && retries < retries_max => {
-                (index, retries) = (0, retries + 1);
-                sleep(RETRY).await;
-            }
+        let pairs = changes.next().await.and_then(Reply::pairs);
+        match pairs.map(|it| resource.is_held(session, &it)) {
+            Ok(Ok(true)) => {}
+            Ok(Ok(false)) => return "the session no longer holds the key".to_owned(),
+            Ok(Err(error)) => return error.to_string(),
+            Err(error)
+                if session.api.may_recover(&error) && changes.retry.failures() <= retries_max => {}
             Err(error) => return error.to_string(),
         }
     }
@@ -194,6 +199,9 @@ impl From<LockError> for Failure {
         Self::new(format!("{prefix}{error}"))
     }
 }
+
+/// `-monitor-retry` counts attempts that are a second apart.
+const EACH_SECOND: Retry = Retry::new(Backoff { first: RETRY, max: RETRY });
 
 /// The longest time between SIGTERM and SIGKILL.
 const GRACE_MAX: Duration = Duration::from_secs(5);

@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 use tribune_base::duration;
 
-use crate::client::kv::Pair;
+use crate::client::follow::BlockingQuery;
+use crate::client::kv::{self, Pair};
 use crate::client::session::Session;
 use crate::client::{Reply, RequestError};
 
@@ -68,20 +69,19 @@ impl Resource {
         }
     }
 
-    /// Waits for a change after `index`, and returns whether the session still holds the resource.
-    pub(super) async fn is_held(
-        &self,
-        session: &Session,
-        index: &mut u64,
-    ) -> Result<bool, LockError> {
+    /// The query for the keys of the resource.
+    pub(super) fn follow(&self, session: &Session) -> BlockingQuery {
+        match self {
+            Self::Lock(key) => BlockingQuery::new(&session.api, &kv::path(key), &[]),
+            Self::Semaphore(it) => it.follow(session),
+        }
+    }
+
+    /// Whether the session holds the resource with these keys.
+    pub(super) fn is_held(&self, session: &Session, pairs: &[Pair]) -> Result<bool, LockError> {
         Ok(match self {
-            Self::Lock(key) => {
-                let pair = session.api.next_value(key, index).await?;
-                pair.and_then(|it| it.session).as_ref() == Some(&session.id)
-            }
-            Self::Semaphore(it) => {
-                it.read(session, index, None).await?.holders.contains_key(&session.id)
-            }
+            Self::Lock(_) => pairs.iter().any(|it| it.session.as_ref() == Some(&session.id)),
+            Self::Semaphore(it) => it.holders(pairs)?.holders.contains_key(&session.id),
         })
     }
 
@@ -130,7 +130,7 @@ async fn acquire_lock(
                 let (api, key, id) = (session.api.clone(), key.to_owned(), session.id.clone());
                 requests.spawn(async move {
                     // Agents of earlier releases know only `wait`.
-                    let time = &*wait(deadline);
+                    let time = &*duration::format(wait(deadline));
                     let query = [("acquire", &*id), ("flags", LOCK_FLAGS), ("queue", time), ("wait", time)];
                     api.put_key(&key, &query, "").await
                 });
@@ -142,11 +142,12 @@ async fn acquire_lock(
 impl Semaphore {
     async fn acquire(&self, session: &Session, deadline: Option<Instant>) -> Result<(), LockError> {
         let query = [("acquire", &*session.id), ("flags", SEMAPHORE_FLAGS)];
-        let mut index = 0;
+        let mut changes = self.follow(session);
         loop {
             // This changes nothing, unless the key is new or an operator has deleted it.
             session.api.put_key(&self.key(&session.id), &query, "").await?;
-            let mut list = self.read(session, &mut index, deadline).await?;
+            changes.wait = wait(deadline);
+            let mut list = self.holders(&changes.next().await?.pairs()?)?;
             list.holders.insert(session.id.clone(), true);
             if self.limit < list.holders.len() {
                 check_deadline(deadline)?;
@@ -159,21 +160,17 @@ impl Semaphore {
     async fn release(&self, session: &Session) -> Result<(), LockError> {
         session.api.delete_key(&self.key(&session.id), &[]).await?;
         // If the list has changed meanwhile, its next writer removes this session.
-        let list = self.read(session, &mut 0, None).await?;
+        let list = self.holders(&self.follow(session).next().await?.pairs()?)?;
         self.write(session, &list).await?;
         Ok(())
     }
 
-    /// Waits for a change after `index`, and returns the holders that have not ended.
-    async fn read(
-        &self,
-        session: &Session,
-        index: &mut u64,
-        deadline: Option<Instant>,
-    ) -> Result<Holders, LockError> {
-        let query = [("recurse", ""), ("index", &index.to_string()), ("wait", &wait(deadline))];
-        let (newest, pairs) = session.api.read_keys(&self.key(""), &query).await?;
-        *index = newest;
+    fn follow(&self, session: &Session) -> BlockingQuery {
+        BlockingQuery::new(&session.api, &kv::path(&self.key("")), &[("recurse", "")])
+    }
+
+    /// The holders that have not ended.
+    fn holders(&self, pairs: &[Pair]) -> Result<Holders, LockError> {
         let Some(pair) = pairs.iter().find(|it| it.key == self.key(LOCK_KEY)) else {
             return Ok(Holders { limit: self.limit, holders: BTreeMap::new(), modify_index: 0 });
         };
@@ -207,9 +204,9 @@ fn check_deadline(deadline: Option<Instant>) -> Result<(), LockError> {
 }
 
 /// The parameter `wait` of a request. Zero would mean the default.
-fn wait(deadline: Option<Instant>) -> String {
+fn wait(deadline: Option<Instant>) -> Duration {
     let left = deadline.map_or(WAIT_MAX, |it| it - Instant::now());
-    duration::format(left.clamp(Duration::from_millis(1), WAIT_MAX))
+    left.clamp(Duration::from_millis(1), WAIT_MAX)
 }
 
 /// The name of the key below the prefix.
@@ -224,4 +221,4 @@ const SEMAPHORE_FLAGS: &str = "16210313421097356768";
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The pause before a request is repeated.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
+pub(super) const RETRY: Duration = Duration::from_secs(1);

@@ -48,7 +48,7 @@ impl Agent {
                     if self.interval.is_zero() || failures == self.max_failures {
                         return Err(Failure::silent(1));
                     }
-                    sleep(self.interval.min(Schedule::RETRY_MAX));
+                    sleep(self.interval.min(Schedule::RETRY_MAX).max(client.api.retry_after()));
                 }
             }
         }
@@ -74,9 +74,15 @@ impl Agent {
         if let Some(name) = &self.target.datacenter {
             return Ok(name.clone());
         }
-        let facts: Value =
-            client.get("/v1/agent/self", &[]).and_then(Reply::json).map_err(io::Error::other)?;
-        let name = facts["Config"]["Datacenter"].as_str().map(str::to_owned);
+        let get = |path| client.get(path, &[]).and_then(Reply::json::<Value>);
+        let name = match get("/v1/agent/self") {
+            // This list needs no permission, and begins with the own datacenter.
+            Err(error) if error.is_forbidden() => {
+                get("/v1/catalog/datacenters").map(|it| it[0].clone())
+            }
+            facts => facts.map(|it| it["Config"]["Datacenter"].clone()),
+        };
+        let name = name.map_err(io::Error::other)?.as_str().map(str::to_owned);
         name.ok_or_else(|| io::Error::other("the agent names no datacenter"))
     }
 }

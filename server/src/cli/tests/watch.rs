@@ -33,9 +33,9 @@ fn a_handler_runs_once_per_change_and_its_failure_ends_the_watch() {
     let agent = Agent::new(&[
         ALIVE,
         ("GET /v1/health/service/web?passing=1&tag=a&tag=b", 200, "[1]"),
-        ("GET /v1/health/service/web?index=7&passing=1&tag=a&tag=b", 200, "@8 [1]"),
-        ("GET /v1/health/service/web?index=8&passing=1&tag=a&tag=b", 200, "@8 [2]"),
-        ("GET /v1/health/service/web?index=8&passing=1&tag=a&tag=b", 200, "@9 [3]"),
+        ("GET /v1/health/service/web?index=7&passing=1&tag=a&tag=b&wait=1m0s", 200, "@8 [1]"),
+        ("GET /v1/health/service/web?index=8&passing=1&tag=a&tag=b&wait=1m0s", 200, "@8 [1]"),
+        ("GET /v1/health/service/web?index=8&passing=1&tag=a&tag=b&wait=1m0s", 200, "@9 [3]"),
     ]);
     let args = [
         "watch",
@@ -55,7 +55,7 @@ fn a_watch_continues_after_the_index_went_back() {
     let agent = Agent::new(&[
         ALIVE,
         ("GET /v1/catalog/services", 200, "@9 {\"a\":[]}"),
-        ("GET /v1/catalog/services?index=9", 200, "@3 {\"b\":[]}"),
+        ("GET /v1/catalog/services?index=9&wait=1m0s", 200, "@3 {\"b\":[]}"),
     ]);
     let line = "test $CONSUL_INDEX = 9 || exit $CONSUL_INDEX";
     let args = ["watch", "-type=services", "-shell=false", "sh", "-c", line];
@@ -72,7 +72,7 @@ fn a_handler_receives_only_new_events() {
             r#"@3 [{"ID":"00000000-0000-0001-0000-000000000002","Name":"a","LTime":1}]"#,
         ),
         (
-            "GET /v1/event/list?index=3",
+            "GET /v1/event/list?index=3&wait=1m0s",
             200,
             r#"@6 [{"ID":"00000000-0000-0001-0000-000000000002","Name":"a","LTime":1},
                    {"ID":"00000000-0000-0001-0000-000000000007","Name":"b","LTime":2}]"#,

@@ -1,11 +1,11 @@
 //! `tribune watch -stream`: prints changes as they happen.
 
-use std::time::Duration;
+use tribune_client::blocking::block_on;
 
 use super::Watch;
-use crate::cli::client::{Client, RequestError};
+use crate::cli::client::Client;
 use crate::cli::terminal::{Failure, Terminal};
-use crate::client::events::Events;
+use crate::client::follow::ChangeStream;
 use crate::log;
 
 impl Watch {
@@ -16,27 +16,16 @@ impl Watch {
         terminal: &mut Terminal<'_>,
     ) -> Result<(), Failure> {
         let (path, query) = self.changes_request()?;
-        let mut events = Events::default();
-        let mut readiness = None;
+        let (mut stream, mut readiness) = (ChangeStream::new(&client.api, &path, &query), None);
         loop {
-            let index = events.id.clone();
-            let mut query = query.clone();
-            query.push(("stream", ""));
-            query.extend(index.as_deref().map(|it| ("index", it)));
-            let (out, mut closed) = (&mut *terminal.out, false);
-            let read = client.api.follow(&path, &query, |bytes| {
-                readiness.get_or_insert_with(tribune_client::systemd::ready);
-                events.read(bytes, out).inspect_err(|_| closed = true)
-            });
-            match client.runtime.block_on(read) {
-                Ok(()) if closed => return Ok(()),
-                Ok(()) => {}
-                Err(error @ RequestError::Transport { .. }) if index.is_some() => {
+            match block_on(&client.runtime, stream.next()) {
+                Ok(lines) if terminal.out.write_all(&lines).is_err() => return Ok(()),
+                Ok(_) => _ = readiness.get_or_insert_with(tribune_client::systemd::ready),
+                Err(error) if readiness.is_some() && client.api.may_recover(&error) => {
                     terminal.note(format!("{} [ERROR] watch.stream: {error}", log::now()));
                 }
                 Err(error) => return Err(format!("Error following changes: {error}").into()),
             }
-            client.runtime.block_on(tokio::time::sleep(RETRY));
         }
     }
 
@@ -62,7 +51,4 @@ impl Watch {
     }
 }
 
-type Parameters<'a> = Vec<(&'a str, &'a str)>;
-
-/// The pause before the next connection.
-const RETRY: Duration = Duration::from_secs(1);
+type Parameters<'a> = Vec<(&'static str, &'a str)>;

@@ -18,7 +18,7 @@ use tribune_base::time::Duration;
 use tribune_raft::Config;
 use tribune_state::kv_history::Rule;
 
-pub use self::accidents::Accident;
+pub use self::accidents::{Accident, LastingFault};
 pub(crate) use self::setup::BEGIN;
 pub use self::setup::{Errand, Mode, Setup};
 use crate::time::SimTime;

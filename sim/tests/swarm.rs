@@ -206,6 +206,25 @@ fn each_planted_bug_of_identity_breaks_its_invariant() {
     }
 }
 
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_planted_bug_of_a_lasting_fault_breaks_its_invariant() {
+    use tribune_base::bug::Bug;
+    use tribune_sim::plan::{Accident, Fault};
+
+    let lasts: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Lasting { .. })));
+    assert_found(&[
+        (Bug::A17, Mode::Secure, lasts, "AC-11"),
+        (Bug::A18, Mode::Secure, lasts, "AC-12"),
+        (Bug::A19, Mode::Open, lasts, "DG-1"),
+        (Bug::A19, Mode::Secure, lasts, "DG-1"),
+        (Bug::A20, Mode::Secure, lasts, "KR-1"),
+        (Bug::A21, Mode::Secure, lasts, "DG-1"),
+        (Bug::A22, Mode::Secure, lasts, "DG-2"),
+    ]);
+}
+
 /// Selects plans.
 #[cfg(feature = "planted-bugs")]
 type Kind = fn(&Plan) -> bool;

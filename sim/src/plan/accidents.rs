@@ -4,7 +4,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use super::{
-    BEGIN, Errand, FOREVER, Fault, Item, Mode, Plan, Target, draw_target, draw_times, millis,
+    BEGIN, Errand, FOREVER, Fault, Item, Mode, Plan, Target, draw_target, draw_times, millis, pick,
 };
 
 /// A kind of accident.
@@ -40,6 +40,28 @@ pub enum Accident {
         /// Whether one server has only stopped, and its successor has another name and address.
         leaves_one: bool,
     },
+    /// After the cluster has recovered from all other faults, this one lasts until the diagnosis has named it.
+    Lasting {
+        /// The fault.
+        fault: LastingFault,
+        /// The agent at which a service registers.
+        host: usize,
+        /// Whether a token loses its permissions, instead of being deleted.
+        narrows: bool,
+    },
+}
+
+/// A fault that only an operator ends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum LastingFault {
+    /// A service registers while the quota is full.
+    FullQuota,
+    /// The token of a service is revoked. Its check fails, and later the catalog loses it.
+    ServiceToken,
+    /// A token is revoked after its last use at a client agent, which then loses its servers.
+    UnusedToken,
+    /// The token with which the secondary datacenter replicates is revoked.
+    ReplicationToken,
 }
 
 /// Adds the accidents to a plan that has its setup.
@@ -75,6 +97,8 @@ pub(super) fn draw(plan: &mut Plan) {
     }
     if let Some(rng) = &mut stream("rebuilds", 10) {
         accidents.push((BEGIN, Accident::Rebuild { leaves_one: 1 < servers && rng.chance(1, 3) }));
+    } else if let Some(rng) = &mut stream("lasting faults", 6) {
+        accidents.push((BEGIN, draw_lasting(plan, rng)));
     }
     // A node whose certificate has expired misses a rotation, and any holder of a join token may take a free name.
     let rotates = plan.has(|it| *it == Fault::Errand(Errand::RotateClusterKey));
@@ -92,4 +116,20 @@ pub(super) fn draw(plan: &mut Plan) {
         plan.items.push(Item { at: BEGIN, what: Fault::Crash { target, down: FOREVER } });
         plan.items.push(Item { at: time(rng), what: change });
     }
+}
+
+fn draw_lasting(plan: &Plan, rng: &mut Rng) -> Accident {
+    let Plan { servers, agents, setup, .. } = *plan;
+    let hosts =
+        if agents != 0 && rng.chance(3, 4) { servers..servers + agents } else { 0..servers };
+    let host = hosts.start + rng.below(hosts.len() as u64) as usize;
+    let mut faults = vec![LastingFault::FullQuota];
+    if setup.mode != Mode::Open {
+        faults.push(LastingFault::ServiceToken);
+        faults.extend((servers <= host).then_some(LastingFault::UnusedToken));
+        faults.extend(
+            [LastingFault::ReplicationToken; 2].into_iter().filter(|_| setup.secondary != 0),
+        );
+    }
+    Accident::Lasting { fault: pick(rng, &faults), host, narrows: rng.chance(1, 2) }
 }

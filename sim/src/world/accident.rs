@@ -52,6 +52,7 @@ impl World {
                 self.count(Operation::PowerOff);
             }
             Accident::Rebuild { leaves_one } => self.accidents.rebuild = Some(leaves_one),
+            Accident::Lasting { .. } => {}
         }
     }
 
@@ -302,7 +303,7 @@ impl World {
         self.start_outsider(host, (config, Restored::default()), told.into(), None)
     }
 
-    fn run_until(&mut self, end: SimTime) {
+    pub(super) fn run_until(&mut self, end: SimTime) {
         while self.violation().is_none() && self.now < end && self.advance() {}
     }
 }

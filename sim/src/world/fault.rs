@@ -38,7 +38,12 @@ impl World {
             !matches!(errand, Errand::Age(_) | Errand::CutForGood)
         } else {
             matches!(what, Fault::Step { .. }) && self.secure.is_none()
-                || matches!(what, Fault::Accident(Accident::Copy { .. } | Accident::Rebuild { .. }))
+                || matches!(
+                    what,
+                    Fault::Accident(
+                        Accident::Copy { .. } | Accident::Rebuild { .. } | Accident::Lasting { .. }
+                    )
+                )
         };
         self.access.is_calm &= is_harmless;
         if !is_harmless {

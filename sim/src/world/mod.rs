@@ -32,9 +32,10 @@ use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
+use tribune_api::error::Error;
 use tribune_base::time::Duration;
-use tribune_core::Output;
 use tribune_core::rpc::IncomingId;
+use tribune_core::{Output, Reply};
 
 use self::access::{Access, AccessEvent, Secure};
 use self::client::ClientEvent;
@@ -118,6 +119,8 @@ struct World {
     access: Access,
     /// The keys and certificates of a secure cluster.
     secure: Option<Secure>,
+    /// The last reply to [`Sender::Operator`](host::Sender::Operator).
+    operator_reply: Option<Result<Reply, Error>>,
     trace: Trace,
     /// The numbers of the hosts whose faults were healed at the end of the plan. Empty before that.
     healed: Vec<usize>,
@@ -195,6 +198,7 @@ impl World {
             oracles: Oracles::new(plan, &nodes),
             access,
             secure: (plan.setup.mode == Mode::Secure).then(|| Secure::new(plan)),
+            operator_reply: None,
             trace: Trace::new(keep),
             healed: Vec::new(),
             crashes: 0,
@@ -218,6 +222,7 @@ impl World {
         self.heap.push(self.plan.heal_at, Event::Heal);
         while self.violation().is_none() && !self.is_over() && self.advance() {}
         if self.violation().is_none() {
+            self.run_lasting_fault();
             self.rebuild();
         }
     }

@@ -270,7 +270,7 @@ impl Access {
 }
 
 /// Whether two states have the same global rows. Each leader removes expired tokens by its own clock.
-fn is_copy(secondary: &Snapshot, primary: &Snapshot) -> bool {
+pub(super) fn is_copy(secondary: &Snapshot, primary: &Snapshot) -> bool {
     let is_equal = |a: &Row, b: &Row| match (a.token(), b.token()) {
         (Some(a), Some(b)) => {
             (a.secret.digest, &a.grants, a.expires) == (b.secret.digest, &b.grants, b.expires)

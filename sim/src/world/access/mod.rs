@@ -10,12 +10,14 @@
 //! | `entries` | AC-2, AC-7, AC-8, KV-2, and the expiry of tokens |
 //! | `secrets` | AC-5, and local tokens in messages |
 //! | `replication` | KR-1 and KR-2 |
+//! | `lasting` | faults that only an operator ends: DG-1, DG-2, AC-11 and AC-12 |
 //! | `adversary` | AC-6 |
 //! | `security` | the certificates and keys of a secure cluster |
 //! | `search` | runs of one mode |
 
 mod adversary;
 mod entries;
+mod lasting;
 mod replication;
 mod request;
 mod responses;
@@ -76,6 +78,8 @@ pub(super) struct Access {
     attacks: Vec<adversary::Attack>,
     /// The oldest state of the primary datacenter that the last replicated keys may be from.
     replicated: Index,
+    /// The token with which the secondary datacenter replicates.
+    replication_token: Token,
     /// The earliest wall clock of a primary server, at each of the last ticks.
     walls: VecDeque<WallTime>,
 }
@@ -155,6 +159,7 @@ impl Access {
             homes: vec![None; Token::FIRST_COUNT],
             attacks: Vec::new(),
             replicated: Index(0),
+            replication_token: Token::ROOT,
             walls: VecDeque::new(),
         }
     }

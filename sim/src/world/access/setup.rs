@@ -51,7 +51,10 @@ impl Access {
     }
 
     pub(super) fn settings(&self, n: usize) -> Settings {
-        let tokens = [(AgentToken::Dns, Token::for_dns(n)), (AgentToken::Replication, Token::ROOT)];
+        let tokens = [
+            (AgentToken::Dns, Token::for_dns(n)),
+            (AgentToken::Replication, self.replication_token),
+        ];
         let own = self.setup.lacks_certificates.then_some((AgentToken::Agent, Token::ROOT));
         let tokens = tokens.into_iter().chain(own);
         Settings {
@@ -76,7 +79,7 @@ impl Access {
         config.kv_replication = prefix.map(|it| KvReplication {
             source: DATACENTERS[0].into(),
             prefixes: vec![it.into()],
-            token: self.management_token(),
+            token: self.has_tokens().then(|| self.replication_token.secret()),
         });
     }
 

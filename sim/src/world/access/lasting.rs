@@ -1,0 +1,331 @@
+//! The [faults that only an operator ends](LastingFault), and the invariants about them.
+//!
+//! DG-1 and DG-2 do not know the fault. They compare the catalog with each agent, and each replica with its source, and
+//! expect exactly the differences in the findings of the servers.
+
+use std::collections::BTreeSet;
+
+use tribune_api::diagnosis::Finding;
+use tribune_api::http::Method::{Delete, Get, Put};
+use tribune_api::http::{Method, OwnedRequest, Request, Response};
+use tribune_base::time::Duration;
+use tribune_core::{Agent, Answer, Call, Reply, rpc};
+use tribune_state::Status;
+use tribune_state::acl::Kind;
+
+use super::entries::is_copy;
+use super::request::{SCRIPT_ADDRESS, Token};
+use crate::oracle::entropy;
+use crate::plan::{Accident, Errand, Fault, LastingFault};
+use crate::trace::Place;
+use crate::world::World;
+use crate::world::host::Sender;
+use crate::world::host::config::DATACENTERS;
+
+/// The kinds and subjects of findings.
+type Problems = BTreeSet<(String, String)>;
+
+impl World {
+    /// Runs [`Accident::Lasting`], if the plan has it and no other fault is left.
+    pub(in crate::world) fn run_lasting_fault(&mut self) {
+        let mut faults = self.plan.items.iter().map(|it| it.what);
+        let lasting = faults.find(|it| matches!(it, Fault::Accident(Accident::Lasting { .. })));
+        let Some(Fault::Accident(Accident::Lasting { fault, host, narrows })) = lasting else {
+            return;
+        };
+        let stays =
+            |it: &Fault| matches!(it, Fault::Errand(Errand::CutForGood | Errand::SwitchMode));
+        if self.healed.len() != self.hosts.len() || self.plan.duplicate_name || self.plan.has(stays)
+        {
+            return;
+        }
+        self.access.is_calm = false;
+        // The catalog of the other faults may have to wait for each agent's next comparison.
+        self.await_diagnosis(MINUTE * 2 + self.plan.knobs.sync.0 * 2, None);
+        self.note(Place::World, "lasting", fault as u64, || format!("{fault:?}"));
+        match fault {
+            LastingFault::FullQuota => self.fill_quota(host),
+            LastingFault::ServiceToken => self.revoke_service_token(host, narrows),
+            LastingFault::ReplicationToken => self.revoke_replication_token(narrows),
+            LastingFault::UnusedToken => return self.revoke_unused_token(host, narrows),
+        }
+        self.await_diagnosis(MINUTE, None);
+    }
+
+    fn fill_quota(&mut self, host: usize) {
+        self.plan.setup.quota = Some(1);
+        self.restart_servers(0);
+        self.register(host, Token::ROOT);
+        self.await_diagnosis(MINUTE, Some(("registration_refused", "quota")));
+        self.plan.setup.quota = None;
+        self.restart_servers(0);
+    }
+
+    fn revoke_service_token(&mut self, host: usize, narrows: bool) {
+        let (token, node) = (self.create_token(host), self.hosts[host].name.clone());
+        let has_status = |status| {
+            let node = &node;
+            move |world: &mut Self| {
+                world
+                    .access
+                    .newest(0)
+                    .all()
+                    .node_checks(node)
+                    .1
+                    .iter()
+                    .any(|it| it.service_id == "aged" && it.status == status)
+            }
+        };
+        self.register(host, token);
+        self.wait(STABLE_MIN, has_status(Status::Passing));
+        self.revoke(host, token, narrows);
+        let holds = self.wait(MINUTE, has_status(Status::Critical));
+        self.access.checks.require(
+            holds,
+            ("AC-11", "checks after their token was revoked"),
+            || format!("the catalog misses the failure at {node}"),
+        );
+        // The end of this TTL makes the agent write the service again.
+        self.insist(host, Token::ROOT, Put, "agent/check/pass/service:aged", "");
+        self.insist(
+            host,
+            Token::ROOT,
+            Put,
+            "catalog/deregister",
+            &format!(r#"{{"Node":"{node}","ServiceID":"aged"}}"#),
+        );
+        self.await_diagnosis(
+            MINUTE,
+            Some((
+                "registration_refused",
+                if narrows { "Permission denied" } else { "ACL not found" },
+            ))
+            .filter(|_| self.access.is_closed() && self.plan.setup.has_certificates()),
+        );
+        self.register(host, Token::ROOT);
+    }
+
+    fn revoke_unused_token(&mut self, host: usize, narrows: bool) {
+        let tokens = [(); 2].map(|()| self.create_token(host));
+        tokens.into_iter().for_each(|it| self.register(host, it));
+        self.revoke(host, tokens[1], narrows);
+        self.run_until(self.now + Duration::from_secs(2));
+        for server in 0..self.plan.servers {
+            self.net.cut(host, server, true);
+            self.net.cut(server, host, true);
+        }
+        let works =
+            tokens.map(|it| self.ask(host, it, Get, "agent/service/aged", "").status == 200);
+        self.access.checks.require(
+            works == [true, false],
+            ("AC-12", "tokens in an outage"),
+            || format!("the valid and the revoked token work: {works:?}"),
+        );
+    }
+
+    fn revoke_replication_token(&mut self, narrows: bool) {
+        self.access.replication_token = self.create_token(0);
+        self.restart_servers(1);
+        self.await_diagnosis(MINUTE, None);
+        self.revoke(0, self.access.replication_token, narrows);
+        self.insist(0, Token::ROOT, Put, "kv/p/a/aged", "");
+        let next = self.create_token(0);
+        self.await_diagnosis(
+            MINUTE,
+            Some(("acl_replication_failed", if narrows { "acl:read" } else { "ACL not found" })),
+        );
+        self.access.replication_token = next;
+        self.restart_servers(1);
+    }
+
+    /// Waits until the findings have been exactly the problems for some seconds. One of them must have the kind and
+    /// name the cause in `expected`.
+    fn await_diagnosis(&mut self, time_max: Duration, expected: Option<(&str, &str)>) {
+        let (mut since, mut last) = (self.now, <(Problems, Problems, Vec<Finding>)>::default());
+        let is_true = self.wait(time_max + STABLE_MIN, |world| {
+            let findings = world.findings();
+            let names_cause = expected.is_none_or(|(kind, cause)| {
+                findings.iter().any(|it| {
+                    it.kind == kind && it.problem.contains(cause) && !it.advice.is_empty()
+                })
+            });
+            last = (
+                world.problems(),
+                findings.iter().map(|it| (it.kind.clone(), it.subject.clone())).collect(),
+                findings,
+            );
+            if last.0 != last.1 || !names_cause {
+                since = world.now;
+            }
+            since + STABLE_MIN <= world.now
+        });
+        let (problems, named, findings) = last;
+        let text = || {
+            format!(
+                "the problems are {problems:?} with {expected:?}, and the findings {findings:?}"
+            )
+        };
+        self.access.checks.require(
+            named.is_subset(&problems),
+            ("DG-2", "diagnoses without a false finding"),
+            text,
+        );
+        self.access.checks.require(is_true, ("DG-1", "diagnoses that name each problem"), text);
+    }
+
+    /// What is wrong, as the diagnosis should name it.
+    fn problems(&mut self) -> Problems {
+        let mut all = Vec::new();
+        for (n, host) in self.hosts.iter().enumerate() {
+            let state = self.access.newest(host.datacenter);
+            let meta = state.all().node(&host.name).1.and_then(|it| it.meta.as_ref());
+            let is_outdated = host.agent().map(Agent::local).is_none_or(|it| {
+                meta != Some(&it.config().meta) || entropy::problem(state, it, &[]).is_some()
+            });
+            let lacks_token = self.access.has_tokens()
+                && state.all().acl_row((Kind::Token, Token::for_dns(n).accessor())).is_none();
+            all.extend(is_outdated.then_some(("registration_refused", &*host.name)));
+            all.extend(lacks_token.then_some(("token_refused", &*host.name)));
+        }
+        let access = &mut self.access;
+        let lacks_rows = access.has_secondary() && !is_copy(access.newest(1), access.newest(0));
+        all.extend(lacks_rows.then_some(("acl_replication_failed", DATACENTERS[0])));
+        all.extend(access.replica_problem().map(|_| ("kv_replication_failed", DATACENTERS[0])));
+        all.into_iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect()
+    }
+
+    /// The findings of all servers, except the one that reports a past event.
+    fn findings(&mut self) -> Vec<Finding> {
+        let mut all = Vec::new();
+        for n in (0..self.hosts.len()).filter(|it| self.hosts[*it].is_server).collect::<Vec<_>>() {
+            if self.hosts[n].agent().is_some_and(|it| it.is_acting()) {
+                self.step(n, |world| world.hosts[n].submit(Sender::Operator, Call::Stats));
+            }
+            if let Some(Ok(Reply::Stats(stats))) = self.operator_reply.take() {
+                all.extend(stats.findings.into_iter().filter(|it| it.kind != "copy_refused"));
+            }
+        }
+        all
+    }
+
+    fn register(&mut self, host: usize, token: Token) {
+        self.insist(
+            host,
+            token,
+            Put,
+            "agent/service/register",
+            r#"{"Name":"aged","Check":{"TTL":"3s","Status":"passing"}}"#,
+        );
+    }
+
+    /// Creates a token with a policy of its own, which lets it register the service and replicate.
+    fn create_token(&mut self, host: usize) -> Token {
+        let token = Token(self.access.homes.len());
+        self.access.homes.push(None);
+        self.insist(host, Token::ROOT, Put, "acl/policy", &policy(token, "write"));
+        let body = format!(
+            r#"{{"AccessorID":"{}","SecretID":"{}","Policies":[{{"Name":"aged-{}"}}]}}"#,
+            token.accessor(),
+            token.secret().0,
+            token.0
+        );
+        self.insist(host, Token::ROOT, Put, "acl/token", &body);
+        token
+    }
+
+    fn revoke(&mut self, host: usize, token: Token, narrows: bool) {
+        let own =
+            self.access.newest(0).all().acl_row_named(Kind::Policy, &format!("aged-{}", token.0));
+        match own.filter(|_| narrows).map(|it| it.id) {
+            Some(id) => self.insist(
+                host,
+                Token::ROOT,
+                Put,
+                &format!("acl/policy/{id}"),
+                &policy(token, "deny"),
+            ),
+            None => self.insist(
+                host,
+                Token::ROOT,
+                Delete,
+                &format!("acl/token/{}", token.accessor()),
+                "",
+            ),
+        }
+    }
+
+    fn restart_servers(&mut self, datacenter: usize) {
+        for n in 0..self.hosts.len() {
+            if self.hosts[n].is_server
+                && self.hosts[n].datacenter == datacenter
+                && self.violation().is_none()
+            {
+                self.crash(n);
+                self.start(n);
+            }
+        }
+    }
+
+    /// Repeats a request until it succeeds.
+    fn insist(&mut self, host: usize, token: Token, method: Method, path: &str, body: &str) {
+        let mut last = None;
+        let holds = self.wait(MINUTE * 2, |world| {
+            last.insert(world.ask(host, token, method, path, body)).status == 200
+        });
+        self.access.checks.require(holds, ("LV-2", "requests of the operator"), || {
+            format!("{path} gets {last:?}")
+        });
+    }
+
+    fn ask(
+        &mut self,
+        host: usize,
+        token: Token,
+        method: Method,
+        path: &str,
+        body: &str,
+    ) -> Response {
+        let request =
+            Request::new(method, &format!("/v1/{path}"), "", body.to_owned().into()).to_owned("");
+        let request = OwnedRequest {
+            token: self.access.has_tokens().then(|| token.secret()),
+            remote: Some(SCRIPT_ADDRESS),
+            ..request
+        };
+        self.step(host, |world| {
+            world.serve(host, Sender::Operator, rpc::Request::Http(request), None)
+        });
+        let end = self.now + MINUTE;
+        while self.operator_reply.is_none()
+            && self.now < end
+            && self.violation().is_none()
+            && self.advance()
+        {}
+        let reply = self.operator_reply.take().unwrap_or_else(|| Ok(Response::empty(504).into()));
+        reply.map_or_else(Response::from, |it| Answer::from(it).into())
+    }
+
+    /// Returns whether the condition holds within this time.
+    fn wait(&mut self, time_max: Duration, mut condition: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now + time_max;
+        while self.violation().is_none() && self.now < end {
+            if condition(self) {
+                return true;
+            }
+            self.run_until(self.now + Duration::from_millis(500));
+        }
+        false
+    }
+}
+
+fn policy(token: Token, access: &str) -> String {
+    let rules = format!(
+        "acl = {access:?}\nkey_prefix \"\" {{ policy = {access:?} }}\nservice \"aged\" {{ policy = {access:?} }}\n"
+    );
+    format!(r#"{{"Name":"aged-{}","Rules":{rules:?}}}"#, token.0)
+}
+
+const MINUTE: Duration = Duration::from_mins(1);
+
+/// Longer than the TTL of the service, and than servers take to ask a client agent again.
+const STABLE_MIN: Duration = Duration::from_secs(4);

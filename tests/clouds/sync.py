@@ -59,7 +59,8 @@ tribune("acl", "policy", "create", "-name=sync", """-rules=
     session "kubernetes-prod" { policy = "write" }
     key "tribune/sync/kubernetes-prod" { policy = "write" }""")
 os.environ["CONSUL_HTTP_ADDR"] = "127.0.0.1:8500"
-command = BINARY, "sync", "kubernetes", "-cluster=prod", f"-kubeconfig={kubeconfig(serve(api))}", f"-token={new_token('-policy-name=sync', '-http-addr=127.0.1.1:8500')}"
+token = new_token("-policy-name=sync", "-http-addr=127.0.1.1:8500")
+command = BINARY, "sync", "kubernetes", "-cluster=prod", f"-kubeconfig={kubeconfig(serve(api))}", f"-token-file={write('sync.token', token)}"
 
 
 def found(name):
@@ -131,6 +132,12 @@ tribune("snapshot", "restore", "old.snap")
 ready = lambda: {it["Service"]["Address"] for it in get("health/service/web-shop?consistent")[0]}
 eventually("the sync reads the catalog again", lambda: ready() == {"10.0.0.1", "10.0.0.10"}, 30)
 row = steady()
+
+print("its token is replaced")
+write("sync.token", new_token("-policy-name=sync"))
+tribune("acl", "token", "delete", f"-id={get(f'acl/token/self?token={token}')[0]['AccessorID']}")
+follows({1, 11})
+status(0, "following")
 
 print("the loss of the leader")
 leader = next(it.split()[0] for it in tribune("operator", "raft", "list-peers").splitlines() if " leader " in it)

@@ -388,6 +388,11 @@ impl Agent {
 
     /// Runs `tribune` with `arguments` as a client of this agent.
     pub fn cli(&self, arguments: &[&str]) -> std::process::Output {
+        self.command(arguments).output().expect("the binary was just built")
+    }
+
+    /// Prepares such a command.
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let address = format!("http://{}", self.http);
         let mut command = clean_command(binary());
         command.args(arguments).env("CONSUL_HTTP_ADDR", address);
@@ -396,7 +401,7 @@ impl Agent {
             command.env("CONSUL_CACERT", self.data().join("tls/ca.pem"));
         }
         command.envs(self.token.iter().map(|it| ("CONSUL_HTTP_TOKEN", it)));
-        command.output().expect("the binary was just built")
+        command
     }
 
     /// Like [`cli`](Self::cli), for a command that must succeed. Returns what it has printed.

@@ -155,6 +155,10 @@ def needs_the_permissions_of_http():
         assert "UNAVAILABLE" in str(new_program("shop", bootstrap(refused)))
     assert "node:read on their nodes" in read("c1.log")
     assert "Permission denied" in attempt(BINARY, "xds", "status", "-http-addr=127.0.0.1:8500", f"-token={token}")[1]
+    tribune("acl", "policy", "create", "-name=agents", '-rules=agent_prefix "" { policy = "read" } service "web" { policy = "read" }')
+    followed = lambda secret: {it["Name"] for client in json.loads(request(f"http://127.0.0.1:8500/v1/agent/xds/clients?token={secret}")[0]) for it in client["Names"]}
+    visible = followed(new_token("-policy-name=agents"))
+    assert "web" in visible and all("web" in it.lower() for it in visible) and visible < followed(os.environ["CONSUL_HTTP_TOKEN"]), visible
     tribune("acl", "token", "update", f"-id={accessor}", "-policy-name=services")
     reaches(web, "UNAVAILABLE")
     tribune("acl", "token", "update", f"-id={accessor}", "-policy-name=reader")

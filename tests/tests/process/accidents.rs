@@ -3,13 +3,13 @@
 mod clusters;
 mod copies;
 mod failover;
-mod keys;
+pub(crate) mod keys;
 
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 
 /// Starts a datacenter with a key, and with a service at its client agent.
-fn start() -> Datacenter {
+pub(crate) fn start() -> Datacenter {
     let all = Datacenter::start(Mode::Secure);
     fill(&all);
     all
@@ -25,7 +25,7 @@ fn has_service(agent: &Agent) -> bool {
     agent.get("/v1/health/service/web?passing").text().contains(r#""Node":"c1""#)
 }
 
-fn has_key(agent: &Agent) -> bool {
+pub(crate) fn has_key(agent: &Agent) -> bool {
     agent.try_call("GET", "/v1/kv/config/colour?raw", b"").is_ok_and(|it| it.text() == "blue")
 }
 
@@ -37,7 +37,7 @@ fn status(agent: &Agent, member: &str) -> Option<u64> {
 
 /// Waits until the diagnosis at an agent has a finding of this kind. Returns it as JSON.
 #[track_caller]
-fn finding(agent: &Agent, kind: &str) -> String {
+pub(crate) fn finding(agent: &Agent, kind: &str) -> String {
     let mut found = None;
     eventually(&format!("the diagnosis has {kind}"), || {
         let diagnosis =
@@ -69,8 +69,17 @@ fn prepare_lone_server(all: &Datacenter, name: &str) -> Agent {
 
 /// Starts the only server of `dc2`, which copies the tokens of `all` and its keys below `config/`.
 fn start_secondary(all: &Datacenter) -> Agent {
+    start_secondary_with(all, all.client.token.as_ref().unwrap(), None)
+}
+
+/// The same with a token for the replication, and perhaps a gossip key that does not come from the cluster key.
+pub(crate) fn start_secondary_with(
+    all: &Datacenter,
+    token: &str,
+    gossip_key: Option<String>,
+) -> Agent {
     let mut server = prepare_lone_server(all, "r1");
-    let token = all.client.token.as_ref().unwrap();
+    server.arguments.extend(gossip_key.map(|it| format!("-encrypt={it}")));
     server.add_argument(format!(
         r#"-hcl=datacenter = "dc2" primary_datacenter = "dc1" retry_interval_wan = "1s"
            acl {{ tokens {{ replication = {token:?} }} }}

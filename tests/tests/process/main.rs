@@ -53,6 +53,7 @@ mod secure;
 mod servers;
 mod stalls;
 mod tls;
+mod tokens;
 mod unguarded;
 mod upgrade;
 mod views;

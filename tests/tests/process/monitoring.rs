@@ -65,6 +65,19 @@ fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
 }
 
 #[test]
+fn each_kind_of_finding_but_the_notices_has_an_alert() {
+    let [page, rules] = ["troubleshooting.md", "monitoring/alerts.yml"]
+        .map(|it| fs::read_to_string(root().join("docs").join(it)).unwrap());
+    let rows = page.lines().filter_map(|it| it.strip_prefix("| `")?.split_once("` |"));
+    let kinds: Vec<_> =
+        rows.filter(|it| !it.1.contains("notice")).flat_map(|it| it.0.split("`, `")).collect();
+    assert!(30 < kinds.len());
+    for kind in kinds {
+        assert!(rules.split(['"', '|']).any(|it| it == kind), "{kind}");
+    }
+}
+
+#[test]
 #[ignore = "use .ci/run processes"]
 fn statsd_gets_the_metrics_that_pass_the_filter() {
     let (statsd, mut buf) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 1_500]);

@@ -49,7 +49,7 @@ fn a_handler_runs_again_after_the_agent_was_restarted() {
     agent.kill();
     let error = err.next().unwrap().unwrap();
     assert!(error.contains("Watch errored: type=keyprefix error="), "{error}");
-    assert!(error.ends_with("retry=5s"), "{error}");
+    assert!(error.ends_with("retry=250ms"), "{error}");
     agent.spawn();
     agent.wait_until_ready();
     // The handler runs again after a failure, because a change may have been missed.

@@ -7,13 +7,22 @@ use super::{ALIVE, FAILED, has_key, has_service, start, status};
 use crate::clocks::fake_clock;
 
 /// Replaces the keys of both pools, through the leader. Returns the new one.
-fn replace_gossip_key(all: &Datacenter) -> String {
+pub(crate) fn replace_gossip_key(all: &Datacenter) -> String {
     let leader = &all.servers[all.leader()];
     let new = leader.run(&["keygen"]).trim().to_owned();
     let mut commands = vec![format!("-install={new}"), format!("-use={new}")];
     commands.extend(keys(leader).iter().map(|it| format!("-remove={it}")));
     commands.iter().for_each(|it| _ = leader.run(&["keyring", it]));
     new
+}
+
+/// Rotates the cluster key, and with it the CA. Later servers start with the new key.
+pub(crate) fn rotate_cluster_key(all: &Datacenter) {
+    let read = || std::fs::read_to_string(all.servers[0].data().join("cluster.key")).unwrap();
+    let first = read();
+    all.client.run(&["cluster-key", "rotate"]);
+    eventually("the rotation has ended", || !read().contains(first.trim()));
+    std::fs::write(all.client.dir().join("key"), read()).unwrap();
 }
 
 /// The keys in the files of both pools.
@@ -57,13 +66,7 @@ fn a_server_fetches_the_gossip_key_that_it_has_missed() {
 fn a_new_server_joins_with_the_current_cluster_key_after_rotations() {
     let mut all = start();
     let gossip = replace_gossip_key(&all);
-    let read = |all: &Datacenter| {
-        std::fs::read_to_string(all.servers[0].data().join("cluster.key")).unwrap()
-    };
-    let first = read(&all);
-    all.client.run(&["cluster-key", "rotate"]);
-    eventually("the rotation has ended", || !read(&all).contains(first.trim()));
-    std::fs::write(all.client.dir().join("key"), read(&all)).unwrap();
+    rotate_cluster_key(&all);
 
     let new = all.prepare_server();
     all.servers[new].spawn();

@@ -14,7 +14,7 @@ groups:
           summary: "No leader can be scraped. Without one, writes and most reads fail."
       - alert: TribuneAgentCutOff
         expr: >-
-          max by (datacenter, instance) (consul_diagnose_finding{kind=~"no_cluster|no_leader|no_quorum|no_servers"})
+          max by (datacenter, instance) (consul_diagnose_finding{kind=~"no_cluster|no_leader|no_quorum|no_servers|views_outdated"})
           and on (datacenter) (consul_server_isLeader == 1)
         for: 2m
         labels: { severity: warning }
@@ -117,6 +117,26 @@ groups:
         for: 1m
         annotations:
           summary: "The datacenter {{ $labels.subject }} was rebuilt, so the replication from it is paused."
+      - alert: TribuneReplicationFailed
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"kv_replication_failed|acl_replication_failed"})
+        for: 1m
+        annotations:
+          summary: "The copies of keys or tokens from {{ $labels.subject }} are not kept current."
+      - alert: TribuneCatalogOutdated
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"registration_refused|engine_unreachable|sync_gone|bridge_gone"})
+        for: 1m
+        annotations:
+          summary: "The catalog misses changes of {{ or $labels.subject `a source` }}."
+      - alert: TribuneTokenRefused
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="token_refused"})
+        for: 1m
+        annotations:
+          summary: "A token of the agent {{ $labels.subject }} has ended."
+      - alert: TribuneAgentProblem
+        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|bootstrap_delayed"})
+        for: 2m
+        annotations:
+          summary: "The diagnosis reports {{ $labels.kind }} for {{ or $labels.subject `several agents` }}."
       - alert: TribuneOpenFiles
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="open_files"})
         for: 5m

@@ -17,6 +17,9 @@ fn world() -> World {
         world.stop(name);
         world.start(name);
     }
+    // The clock of these tests begins at zero, so the first entries have no time that identifies the cluster.
+    world.run(Duration::from_secs(2));
+    write(&mut world, "n1", kv_set("other", "0"));
     world.join_wan("b1", "n1");
     world.run(Duration::from_secs(30));
     world

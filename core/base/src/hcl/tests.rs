@@ -144,7 +144,7 @@ fn strings_and_heredocs_are_parsed() {
 
 #[test]
 fn a_syntax_error_has_a_position() {
-    let number = "expected a number of at most 64 bits, found";
+    let number = "line 1, column 5: expected a number of at most 64 bits, or a string in quotes";
     let cases = [
         ("a = 1\nb = {", "line 2, column 6: expected a name or `}`, found the end of the text"),
         ("a", "line 1, column 2: expected `=` or `{`, found the end of the text"),
@@ -168,13 +168,13 @@ fn a_syntax_error_has_a_position() {
         ("a = <<E x\nE", "line 1, column 8: expected a word and the end of the line after `<<`"),
         ("a = <<E\nx", "line 1, column 5: expected a line `E` after this one"),
         ("a = - 1", "line 1, column 5: expected a value, found `-`"),
-        ("a = 08", &format!("line 1, column 5: {number} `08`")),
-        ("a = 0x", &format!("line 1, column 5: {number} `0x`")),
-        ("a = 1.", &format!("line 1, column 5: {number} `1.`")),
-        ("a = 1e", &format!("line 1, column 5: {number} `1e`")),
-        ("a = 10s", &format!("line 1, column 5: {number} `10s`")),
-        ("a = 1e999", &format!("line 1, column 5: {number} `1e999`")),
-        ("a = 18446744073709551616", &format!("line 1, column 5: {number} `18446744073709551616`")),
+        ("a = 08", number),
+        ("a = 0x", number),
+        ("a = 1.", number),
+        ("a = 1e", number),
+        ("a = 10s", number),
+        ("a = 1e999", number),
+        ("a = 18446744073709551616", number),
     ];
     for (text, want) in cases {
         assert_eq!(parse(text, Format::Hcl).unwrap_err().to_string(), want, "{text}");

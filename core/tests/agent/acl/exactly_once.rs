@@ -163,7 +163,8 @@ fn rows_that_go_back() -> Vec<&'static str> {
             world.run(secs(2));
         }
         world.resume(frozen);
-        world.run(secs(1));
+        // Soon afterwards, the agent would repair its rows.
+        world.run(Duration::from_millis(200));
         rows.extend(
             ROWS.iter().filter(|it| !text(&world.get("c9", ROOT, it)).contains(r#""Port":2"#)),
         );

@@ -76,7 +76,7 @@ fn errors(agent: &Agent) -> Vec<String> {
         "kv get -http-addr=http://u:@@@127.0.0.1:1 a",
         "keyring -install=@@",
         "acl token create -secret=@@",
-        "import -consul=http://u:@@@127.0.0.1:1",
+        "import -dry-run -consul=http://u:@@@127.0.0.1:1",
     ] {
         let output = agent.cli(&Vec::from_iter(line.replace("@@", MARK).split(' ')));
         assert!(!output.status.success(), "{line}");

@@ -3,8 +3,10 @@
 //! A client agent that has any sets a member tag. Servers then ask it, so that each diagnosis names them.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 
+use tribune_acl::{Access, Permissions, Resource};
 use tribune_api::acl::AgentToken;
 use tribune_api::diagnosis::Severity::Warning;
 use tribune_api::diagnosis::{self, Finding};
@@ -39,7 +41,7 @@ impl Problems {
     ) {
         let has_any = local.refusals().len() != 0
             || local.engine_error().is_some()
-            || own_tokens(cx).any(|it| tokens.is_refused(it.1));
+            || own_tokens(cx).any(|it| flaw(it.0, tokens.status(it.1)).is_some());
         if std::mem::replace(&mut self.is_announced, has_any) != has_any {
             membership.set_state_tags(
                 cx.now(),
@@ -103,36 +105,58 @@ pub(crate) fn own_tokens(cx: &Cx) -> impl Iterator<Item = (AgentToken, Digest)> 
     purposes.into_iter().flatten().filter_map(|it| Some((it, cx.acl().token(&[it])?.digest)))
 }
 
-/// That some of these tokens have ended.
-pub(crate) fn refused_tokens(cx: &Cx, is_refused: impl Fn(Digest) -> bool) -> Option<Finding> {
-    let refused = own_tokens(cx).filter(|it| is_refused(it.1));
-    let names: Vec<_> = refused.map(|it| AgentToken::ALL[it.0 as usize].1[0]).collect();
+/// What an agent knows about a token.
+pub(crate) enum TokenStatus {
+    Unknown,
+    Ended,
+    Valid(Permissions),
+}
+
+/// Why a token cannot serve its purpose.
+fn flaw(purpose: AgentToken, status: TokenStatus) -> Option<&'static str> {
+    match status {
+        TokenStatus::Ended => Some("expired, or does not exist"),
+        // No client learns of this, because DNS answers a forbidden name like a missing one.
+        TokenStatus::Valid(it) if purpose == AgentToken::Dns => {
+            let is_blind = [Resource::Service, Resource::Node]
+                .iter()
+                .any(|of| it.most(*of, b"") < Access::Read);
+            is_blind.then_some("lacks service:read or node:read")
+        }
+        TokenStatus::Valid(_) | TokenStatus::Unknown => None,
+    }
+}
+
+/// That some of the agent's own tokens do not work.
+pub(crate) fn refused_tokens(cx: &Cx, lookup: impl Fn(Digest) -> TokenStatus) -> Option<Finding> {
+    let flaws = own_tokens(cx).filter_map(|(purpose, token)| {
+        Some((AgentToken::ALL[purpose as usize].1[0].to_owned(), flaw(purpose, lookup(token))?))
+    });
     let node = &cx.config().name;
-    let problem = format!(
-        "These tokens of {node} have expired or do not exist, so its requests with them fail: {}.",
-        names.join(", ")
-    );
-    let advice = "Replace them in acl.tokens and run `tribune reload`, or use `tribune acl set-agent-token`.";
-    (!names.is_empty()).then(|| Warning.finding(TOKEN_REFUSED, node, problem, advice))
+    let problem = format!("The requests of {node} with these tokens fail: {}.", by_reason(flaws)?);
+    let advice = "Correct the policy, or replace the token: in acl.tokens with `tribune reload`, or with `tribune acl set-agent-token`.";
+    Some(Warning.finding(TOKEN_REFUSED, node, problem, advice))
+}
+
+/// Lists names in groups, each with its reason. `None`: there are none.
+fn by_reason<R: Display + Ord>(names: impl Iterator<Item = (String, R)>) -> Option<String> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    names.for_each(|(name, reason)| groups.entry(reason).or_default().push(name));
+    let groups: Vec<_> =
+        groups.iter().map(|(reason, it)| format!("{} ({reason})", diagnosis::list(it))).collect();
+    (!groups.is_empty()).then(|| diagnosis::list(&groups))
 }
 
 /// That the catalog lacks changes of the agent's node, services or checks.
 pub(crate) fn refused_rows(local: &LocalServices) -> Option<Finding> {
-    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-    local.refusals().for_each(|(row, reason)| by_reason.entry(reason).or_default().push(row));
-    let groups: Vec<_> = by_reason
-        .iter()
-        .map(|(reason, rows)| format!("{} ({reason})", diagnosis::list(rows)))
-        .collect();
     let node = &local.config().node;
     let problem = format!(
         "The catalog and DNS lack changes of {node}, because the servers refuse them: {}.",
-        diagnosis::list(&groups)
+        by_reason(local.refusals())?
     );
     let advice = "If a token has ended or lacks a permission, register again with a valid one, or correct its policy. \
                   If the quota is full, delete data or raise it.";
-    (!groups.is_empty() && !bug!(A19))
-        .then(|| Warning.finding(REGISTRATION_REFUSED, node, problem, advice))
+    (!bug!(A19)).then(|| Warning.finding(REGISTRATION_REFUSED, node, problem, advice))
 }
 
 /// The member tag of a client agent that has problems.

@@ -35,8 +35,8 @@ impl Agent {
 
     fn refusals(&self) -> Vec<Finding> {
         let tokens = problems::refused_tokens(&self.cx, |token| match &self.server {
-            Some(server) => server.refuses_token(&self.cx, token),
-            None => self.tokens.is_refused(token),
+            Some(server) => server.token_status(&self.cx, token),
+            None => self.tokens.status(token),
         });
         tokens.into_iter().chain(problems::refused_rows(self.local())).collect()
     }

@@ -14,6 +14,7 @@ use crate::event::Event;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
 use crate::pool_kind::PoolKind;
+use crate::problems::TokenStatus;
 
 impl Server {
     /// Announces in the member tags what has changed about this server.
@@ -112,10 +113,13 @@ impl Server {
         own.into_iter().flatten().chain(self.leadership.iter().flat_map(|it| it.findings(cx)))
     }
 
-    /// Whether a recent state shows that this token is not valid.
-    pub(crate) fn refuses_token(&self, cx: &Cx, token: Digest) -> bool {
-        self.is_recent(cx)
-            && self.replica.view().has_acl()
-            && self.replica.caller(cx, Some(token)).is_none()
+    /// What a recent state shows about a token.
+    pub(crate) fn token_status(&self, cx: &Cx, token: Digest) -> TokenStatus {
+        if !self.is_recent(cx) || !self.replica.view().has_acl() {
+            return TokenStatus::Unknown;
+        }
+        self.replica
+            .caller(cx, Some(token))
+            .map_or(TokenStatus::Ended, |it| TokenStatus::Valid(it.permissions))
     }
 }

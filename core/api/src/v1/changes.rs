@@ -17,7 +17,8 @@
 //! ```
 //!
 //! An event has all changes of one log entry, and its id is the index of that entry. An event that has
-//! only an id confirms that nothing else has changed up to this index.
+//! only an id confirms that nothing else has changed up to this index. The comment `: filtered` follows
+//! changes that the token may not see.
 //!
 //! Each server remembers a limited number of changes. If those after the client's index are incomplete,
 //! the client gets the event `compacted` or, instead of a list, the status 410. It then lists the rows
@@ -42,8 +43,8 @@ use crate::v1::health;
 use crate::v1::kv::{Row, needs_list};
 use crate::wan::{Translate, Translated};
 use crate::wire::error::Error;
-use crate::wire::http::Content;
 use crate::wire::http::Method::Get;
+use crate::wire::http::{Content, FILTERED, Response};
 use crate::wire::json::{Json, Render, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/changes/", changes)];
@@ -207,6 +208,15 @@ impl Read {
             && (snapshot.restored_at()..index).contains(after)
         {
             (*after, self.min_index) = (index, index);
+        }
+    }
+}
+
+impl Response {
+    /// A later piece of a body loses its headers, so a stream of events says in a comment that rows are hidden.
+    pub fn mark_filtered_events(&mut self) {
+        if self.content == Content::Events && self.headers.iter().any(|it| it.0 == FILTERED) {
+            self.body = [&self.body[..], b": filtered\n\n"].concat().into();
         }
     }
 }

@@ -13,7 +13,7 @@ use tribune_base::time::{Duration, Instant};
 
 use super::{KNOWN_MAX, Question, Tokens};
 use crate::cx::Cx;
-use crate::problems;
+use crate::problems::{self, TokenStatus};
 use crate::reply::Restart;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Reply, Request, RpcError};
@@ -146,9 +146,13 @@ impl Tokens {
         expired.map(|it| *it.0).collect::<Vec<_>>().into_iter().for_each(|it| self.forget(cx, it));
     }
 
-    /// Whether this is one of the agent's own tokens, and the servers do not know it.
-    pub(crate) fn is_refused(&self, token: Digest) -> bool {
-        self.watch.refused.contains(&token) && !self.known.contains_key(&Some(token))
+    /// What the servers have said about one of the agent's own tokens.
+    pub(crate) fn status(&self, token: Digest) -> TokenStatus {
+        match self.known.get(&Some(token)) {
+            Some(it) => TokenStatus::Valid(it.caller.permissions.clone()),
+            None if self.watch.refused.contains(&token) => TokenStatus::Ended,
+            None => TokenStatus::Unknown,
+        }
     }
 }
 

@@ -212,6 +212,7 @@ async fn respond(
         cached::retract(&request, &answer.response, &api.agent);
     }
     *later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
+    answer.response.mark_filtered_events();
     answer.response.redirect_with(sent);
     flags::revalidate(&request, headers.if_none_match.unwrap_or_default(), &mut answer.response);
     api.admission().invite(&request, &mut answer.response);
@@ -236,7 +237,12 @@ fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPie
     }
     LaterPieces::new(next, move |parameters| {
         let (request, api) = (request.for_next(parameters), Arc::clone(&api));
-        Box::pin(async move { answer(&request.as_request(), &api).await.map(Response::from) })
+        Box::pin(async move {
+            answer(&request.as_request(), &api).await.map(|mut it| {
+                it.response.mark_filtered_events();
+                it.into()
+            })
+        })
     })
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tribune_acl::{Access, Resource};
 use tribune_api::diagnosis::Finding;
 use tribune_api::http::Method::{Delete, Get, Put};
 use tribune_api::http::{Method, OwnedRequest, Request, Response};
@@ -183,7 +184,11 @@ impl World {
                 meta != Some(&it.config().meta) || entropy::problem(state, it, &[]).is_some()
             });
             let lacks_token = self.access.has_tokens()
-                && state.all().acl_row((Kind::Token, Token::for_dns(n).accessor())).is_none();
+                && state.token(&Token::for_dns(n).secret().digest()).is_none_or(|(_, it)| {
+                    [Resource::Service, Resource::Node]
+                        .iter()
+                        .any(|of| it.most(*of, b"") < Access::Read)
+                });
             all.extend(is_outdated.then_some(("registration_refused", &*host.name)));
             all.extend(lacks_token.then_some(("token_refused", &*host.name)));
         }
@@ -293,7 +298,7 @@ impl World {
             ..request
         };
         self.step(host, |world| {
-            world.serve(host, Sender::Operator, rpc::Request::Http(request), None)
+            world.serve(host, Sender::Operator, rpc::Request::Http(request), None);
         });
         let end = self.now + MINUTE;
         while self.operator_reply.is_none()

@@ -82,7 +82,7 @@ fn without_tokens(call: &Call) -> Bytes {
         let is_for_any = matches!(forward.recipient, Recipient::AnyServer);
         match &mut forward.request {
             rpc::Request::Http(it) if it.path != RULES || !is_for_any => {
-                (it.token, it.body) = Default::default()
+                (it.token, it.body) = Default::default();
             }
             rpc::Request::Tracked(it) => (it.0.token, it.0.body) = Default::default(),
             rpc::Request::Dns(it) => it.token = None,

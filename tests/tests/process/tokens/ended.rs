@@ -41,7 +41,7 @@ fn health_follows_an_instance_after_its_token_has_ended() {
 #[ignore = "use .ci/run processes"]
 fn each_diagnosis_names_a_refused_change_and_an_ended_token_of_a_client_agent() {
     let all = Datacenter::start_with(Mode::Secure, |it| {
-        it.add_argument(format!("-config-dir={}", it.dir().display()))
+        it.add_argument(format!("-config-dir={}", it.dir().display()));
     });
     let (client, server, mut web) = (&all.client, &all.servers[all.leader()], Web::start());
     let configure = |token: &Token, tag: &str, check: &Web| {
@@ -63,7 +63,7 @@ fn each_diagnosis_names_a_refused_change_and_an_ended_token_of_a_client_agent() 
             ["c1", "shop", "ACL not found", "register again"].iter().all(|it| refused.contains(it)),
             "{refused}"
         );
-        assert!(finding(agent, "token_refused").contains("fail: default."));
+        assert!(finding(agent, "token_refused").contains("fail: default (expired"));
         eventually("there is a metric", || {
             agent
                 .get("/v1/agent/metrics?format=prometheus")
@@ -78,7 +78,10 @@ fn each_diagnosis_names_a_refused_change_and_an_ended_token_of_a_client_agent() 
     configure(&new, "v2", &web);
     client.run(&["acl", "set-agent-token", "default", &new.secret]);
     eventually("DNS has the change", || in_dns(client, "v2.shop") == 1);
+    client.run(&["acl", "set-agent-token", "dns", &new.secret]);
     expect_no_refusal(client);
+    new.set_rules(client, "");
+    assert!(finding(server, "token_refused").contains("dns (lacks service:read"));
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn an_outage_revives_no_token_that_was_revoked_after_its_last_use() {
                     tokens.each_ref().map(|it| works(it, path)),
                     [true, false, false],
                     "{path}"
-                )
+                );
             });
         }
     });

@@ -9,6 +9,8 @@ pub struct Events {
     event: Vec<u8>,
     /// The id of the last event, from which another connection continues.
     pub id: Option<String>,
+    /// Set by the comment that the token has hidden changes.
+    pub(crate) is_filtered: bool,
 }
 
 impl Events {
@@ -20,6 +22,7 @@ impl Events {
                 continue;
             }
             for line in std::mem::take(&mut self.event).split_inclusive(|it| *it == b'\n') {
+                self.is_filtered |= line == b": filtered\n";
                 if let Some(id) = line.strip_prefix(b"id: ") {
                     self.id = Some(String::from_utf8_lossy(id).trim_end().to_owned());
                 } else if let Some(data) = line.strip_prefix(b"data: ") {

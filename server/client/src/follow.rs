@@ -104,6 +104,11 @@ impl ChangeStream {
         result
     }
 
+    /// Whether the token has hidden changes since the last call.
+    pub fn take_filtered(&mut self) -> bool {
+        std::mem::take(&mut self.events.is_filtered)
+    }
+
     /// Makes the next connection begin at its own time, for a caller that reads the rows again.
     pub fn skip_missed(&mut self) {
         self.events.id = None;

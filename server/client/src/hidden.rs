@@ -1,7 +1,10 @@
 //! Tells a list that is empty from one that the token may not see. The API answers both with success.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use hyper::Method;
+use serde_json::{Value, json};
 
 use crate::{ApiClient, Reply, RequestError, kv};
 
@@ -23,6 +26,41 @@ pub enum Hidden {
     /// A request without a token is not told.
     Perhaps,
     Yes,
+}
+
+/// The keys that a prefix had when it was last read.
+#[derive(Clone, Debug, Default)]
+pub struct KnownKeys(BTreeSet<String>);
+
+impl KnownKeys {
+    /// Takes the keys of the next answer. Fails like a refused request if one is gone that the token may no longer read.
+    pub async fn replace(
+        &mut self,
+        api: &ApiClient,
+        keys: BTreeSet<String>,
+        may_hide: bool,
+    ) -> Result<(), RequestError> {
+        let gone: Vec<_> = self.0.difference(&keys).take_while(|_| may_hide).collect();
+        // Consul allows no more operations. A transaction has no row for a forbidden key.
+        for gone in gone.chunks(64) {
+            let body: Value = gone
+                .iter()
+                .map(|it| json!({ "KV": { "Verb": "get-or-empty", "Key": it } }))
+                .collect();
+            let reply: Value =
+                api.request(&Method::PUT, "/v1/txn", &[], body.to_string().into()).await?.json()?;
+            if let Some((_, key)) =
+                gone.iter().enumerate().find(|(n, key)| reply["Results"][n]["KV"]["Key"] != ***key)
+            {
+                let body = format!(
+                    "the token may no longer read {key:?}. To go on without that key, restart"
+                );
+                return Err(RequestError::Status { status: 403, body });
+            }
+        }
+        self.0 = keys;
+        Ok(())
+    }
 }
 
 impl ApiClient {

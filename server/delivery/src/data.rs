@@ -37,7 +37,8 @@ pub(crate) struct Answer {
     pub(crate) text: Arc<str>,
     /// The same as templates see it.
     pub(crate) value: Value,
-    /// Whether access rules may have emptied a list in it: the services of a node, or the keys directly under a prefix.
+    /// Whether access rules may have emptied a list in it: the services of a node, the keys directly under a prefix, or
+    /// the instances with a tag or a status.
     pub(crate) hides_list: bool,
 }
 
@@ -57,6 +58,14 @@ impl PartialEq for Answer {
 impl Data {
     pub(crate) fn answer(&self, source: &Source) -> Option<&Answer> {
         self.0.get(&source.place)?.answers.get(&source.what)
+    }
+
+    /// Fails if a list in this source may be empty only because of access rules.
+    pub(crate) fn confirm_empty(&self, source: &Source) -> Result<(), String> {
+        if self.answer(source).is_some_and(|it| it.hides_list) {
+            return Err(format!("the access rules of the token hide {source}, at least in part"));
+        }
+        Ok(())
     }
 
     pub(crate) fn refusal(&self, source: &Source) -> Option<&str> {

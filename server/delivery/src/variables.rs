@@ -56,7 +56,7 @@ impl Service {
             self.tag.as_ref().is_none_or(|tag| tags.any(|it| plain(it).eq_ignore_ascii_case(tag)))
         };
         let Some(instance) = rows.iter().map(|it| &it["Service"]).rfind(has_tag) else {
-            return Ok(Vec::new());
+            return data.confirm_empty(&self.source).map(|()| Vec::new());
         };
         let service = plain(&instance["Service"]);
         let pair = |((key, field), format): ((&str, &str), &String)| {

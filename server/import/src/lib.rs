@@ -259,7 +259,7 @@ impl Importer<'_> {
         let followed = followed.map_err(|it| format!("Error following the source: {it}"))?;
         self.report.print(self.flags.verbose, terminal);
         terminal.note("Following the source. To switch, stop its writers and press Ctrl-C.");
-        let mut last = Instant::now();
+        let (mut last, mut rounds) = (Instant::now(), 0_u64);
         'following: loop {
             let first = events.recv_timeout(pause.saturating_sub(last.elapsed())).ok();
             let mut due = BTreeSet::new();
@@ -278,7 +278,10 @@ impl Importer<'_> {
                 terminal.note(format!("{error}. Trying again."));
             }
             if is_time {
-                last = Instant::now();
+                (last, rounds) = (Instant::now(), rounds + 1);
+                // Objects that were hidden can appear without a new index.
+                let partial = &self.report.partial;
+                self.versions.retain(|it, _| rounds % 10 != 0 || partial.get(it) != Some(&true));
             }
         }
         terminal.note("Comparing for the last time. Press Ctrl-C again to abort.");
@@ -346,7 +349,9 @@ impl Importer<'_> {
             return Err(TARGET_IS_OPEN.to_owned());
         }
         let is_partial = self.source.has_hidden();
-        self.report.partial.insert(part, is_partial);
+        if self.report.partial.insert(part, is_partial) != Some(true) && is_partial && follow {
+            bar.suspend(|| terminal.note(format!("Warning: the source hides some of {part} from -source-token. Deletions wait until that ends.")));
+        }
         // An object that is hidden looks like one that was deleted.
         let prune = (prune || follow) && !is_partial;
         let permissions = Permissions { overwrite, prune, follow, has_others: scopes.is_some() };

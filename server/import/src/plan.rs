@@ -117,7 +117,9 @@ impl<'a> Plan<'a> {
                 let change = Change { id, old: Some(old), new: None };
                 let can_be_hidden = matches!(id.kind.part(), Part::Acl | Part::Kv | Part::Catalog);
                 let obstacle = if !may.prune {
-                    Some(Omission::Skipped("the source no longer has it. -prune deletes the copy"))
+                    Some(Omission::Skipped(
+                        "the source does not show it. -prune deletes the copy, unless the source hides objects",
+                    ))
                 } else if is_below_hidden(id, source) {
                     Some(Omission::failed("the source hides the tree that it was in"))
                 } else if journal.is_stranded(id) && (may.follow || !may.overwrite) {

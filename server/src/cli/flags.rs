@@ -62,7 +62,13 @@ impl Set {
         let (folder, mut flags) = (self.folder(), Map::new());
         let pairs: Vec<Pair> = client
             .get(&path(&folder), &[("recurse", "")])
-            .and_then(|it| if it.status == 404 { Ok(Vec::new()) } else { it.json() })
+            .and_then(|it| {
+                if it.is_filtered {
+                    terminal
+                        .note("Warning: the export lacks any flags that the token may not read");
+                }
+                it.pairs()
+            })
             .map_err(|it| format!("Error reading the flags: {it}"))?;
         for pair in pairs {
             let name = pair.key.strip_prefix(&folder).unwrap_or_default();

@@ -8,7 +8,7 @@ use super::form;
 use super::plan::{Kind, Plan};
 use super::progress::{Change, Progress};
 use crate::client::follow::BlockingQuery;
-use crate::client::hidden::Listed;
+use crate::client::hidden::{Hidden, KnownKeys, Listed};
 use crate::client::{ApiClient, RequestError};
 
 /// Watches the data of one plan at one agent.
@@ -18,6 +18,7 @@ pub struct Watcher {
     plan: Plan,
     progress: Progress,
     query: BlockingQuery,
+    keys: KnownKeys,
     is_forbidden: bool,
 }
 
@@ -46,7 +47,14 @@ impl Watcher {
         let (path, query) = plan.request().unwrap_or_default();
         let query =
             BlockingQuery::new(&api, &path, &Vec::from_iter(query.iter().map(|it| (it.0, &*it.1))));
-        Self { api, plan, progress: Progress::default(), query, is_forbidden: false }
+        Self {
+            api,
+            plan,
+            progress: Progress::default(),
+            query,
+            keys: KnownKeys::default(),
+            is_forbidden: false,
+        }
     }
 
     /// Waits for the next change or failure.
@@ -87,10 +95,15 @@ impl Watcher {
         if let Some(listed) = listed(kind) {
             self.api.refuse_hidden(&reply, listed).await?;
         }
-        let index = reply.index.unwrap_or(0);
+        let (index, may_hide) =
+            (reply.index.unwrap_or(0), self.api.hidden_in(&reply) != Hidden::No);
         // Only requests for keys return 404. It means that no key matches.
         let value =
             form::shape(kind, if reply.status == 404 { Value::Null } else { reply.json()? });
+        if let Kind::KeyPrefix(_) = kind {
+            let keys = value.as_array().into_iter().flatten().filter_map(|it| it["Key"].as_str());
+            self.keys.replace(&self.api, keys.map(str::to_owned).collect(), may_hide).await?;
+        }
         if known == 0 || !matches!(kind, Kind::Event(_)) {
             return Ok(self.progress.answered(index, value));
         }

@@ -265,7 +265,13 @@ async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Bac
     };
     let (mut changes, mut is_connected) = (ChangeStream::new(&api, &path, query), false);
     changes.retry = Retry::new(backoff);
+    let mut next_check = Instant::now();
     loop {
+        // Hidden changes are those of a lost permission, or of other tenants, who may write all the time.
+        if next_check <= Instant::now() && changes.take_filtered() {
+            next_check = Instant::now() + Duration::from_secs(20);
+            shared.change(|it| it.on_gap(&stream));
+        }
         let result = changes.next().await;
         // After a failure, the read finds out why, and stands in for a stream that cannot begin.
         if !std::mem::replace(&mut is_connected, result.is_ok()) || result.is_err() {

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tribune_client::connection::Connection;
-use tribune_client::hidden::{Hidden, Listed};
+use tribune_client::hidden::{Hidden, KnownKeys, Listed};
 use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
 
 use super::plan::{self, OPERATIONS_MAX};
@@ -28,6 +28,8 @@ pub(crate) struct Reader {
     pub(super) neighbours: Vec<(String, String)>,
     /// The sources whose answers [hide a list](crate::data::Answer::hides_list).
     pub(super) hiding: BTreeSet<What>,
+    /// By prefix.
+    known: BTreeMap<What, KnownKeys>,
     /// Whether the servers lack the verb `get-or-empty`, as those of Consul 1.8 do.
     lacks_verb: bool,
     /// When the agent or its node was last missing.
@@ -53,6 +55,8 @@ pub(crate) type Keys = Vec<(What, Result<String, String>)>;
 struct Rows {
     by_key: BTreeMap<String, Row>,
     refusals: BTreeMap<What, String>,
+    /// Whether access rules may have removed keys from an answer.
+    may_hide: bool,
 }
 
 impl Reader {
@@ -63,6 +67,7 @@ impl Reader {
             max_stale: None,
             neighbours: Vec::new(),
             hiding: BTreeSet::new(),
+            known: BTreeMap::new(),
             lacks_verb: false,
             absent_at: None,
         }
@@ -75,9 +80,28 @@ impl Reader {
         if self.lacks_verb != lacked_verb {
             read = self.one_state(keys).await;
         }
-        let (index, rows) = read?;
+        let (index, mut rows) = read?;
+        self.confirm_deletions(keys, &mut rows).await?;
         self.neighbours = keys.iter().filter_map(|it| rows.neighbour(it)).collect();
         Ok((index, keys.iter().map(|it| (it.clone(), rows.answer(it))).collect()))
+    }
+
+    /// Refuses each prefix that has lost a key only because of access rules.
+    async fn confirm_deletions(&mut self, keys: &[What], rows: &mut Rows) -> Result<(), String> {
+        self.known.retain(|it, _| keys.binary_search(it).is_ok());
+        for what in keys {
+            if matches!(what, What::Prefix(_)) && !rows.refusals.contains_key(what) {
+                let names = rows.of(what).map(|it| it.key.clone()).collect();
+                let known = self.known.entry(what.clone()).or_default();
+                let result = in_time(known.replace(&self.api, names, rows.may_hide)).await;
+                match result.and_then(|it| Ok(it?)) {
+                    Ok(()) => {}
+                    Err(Failure::Outage(error)) => return Err(error),
+                    Err(Failure::Refusal(error)) => _ = rows.refusals.insert(what.clone(), error),
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn one_state(&mut self, keys: &[What]) -> Result<(u64, Rows), String> {
@@ -86,10 +110,10 @@ impl Reader {
         {
             let mut rows = Rows::default();
             match self.transaction(&operations, &mut rows).await {
-                Ok((index, hidden)) => {
+                Ok(index) => {
                     rows.refuse_omitted(&operations);
                     // A folder that stands for many keys does not show which of them are forbidden.
-                    if hidden == Hidden::No
+                    if !rows.may_hide
                         || keys.len() <= OPERATIONS_MAX
                             && self.confirm_prefixes(keys, &mut rows).await?
                     {
@@ -142,7 +166,7 @@ impl Reader {
             let read = match piece {
                 [What::Prefix(prefix)] => self.prefix(prefix, &mut rows).await,
                 [What::Key(key)] if is_plain => self.key(key, &mut rows).await,
-                _ => self.transaction(piece, &mut rows).await.map(|it| it.0),
+                _ => self.transaction(piece, &mut rows).await,
             };
             match read {
                 Ok(at) => index = index.max(at),
@@ -158,11 +182,7 @@ impl Reader {
         Ok((index, rows))
     }
 
-    async fn transaction(
-        &mut self,
-        keys: &[What],
-        rows: &mut Rows,
-    ) -> Result<(u64, Hidden), Failure> {
+    async fn transaction(&mut self, keys: &[What], rows: &mut Rows) -> Result<u64, Failure> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Results {
@@ -176,9 +196,10 @@ impl Reader {
         let reply = self.request(&Method::PUT, "/v1/txn", &[], body.into()).await?;
         self.lacks_verb |=
             reply.status != 200 && String::from_utf8_lossy(&reply.body).contains("unknown KV verb");
-        let (index, hidden) = (reply.index.unwrap_or_default(), self.api.hidden_in(&reply));
+        let index = reply.index.unwrap_or_default();
+        rows.may_hide |= self.api.hidden_in(&reply) != Hidden::No;
         rows.add(reply.json::<Results>()?.results.into_iter().flat_map(BTreeMap::into_values));
-        Ok((index, hidden))
+        Ok(index)
     }
 
     async fn key(&mut self, key: &str, rows: &mut Rows) -> Result<u64, Failure> {
@@ -194,6 +215,7 @@ impl Reader {
         let reply = self.get(&kv::path(prefix), &[("recurse", "")]).await?;
         let index = reply.index.unwrap_or_default();
         let mut hidden = self.api.hidden_in(&reply);
+        rows.may_hide |= hidden != Hidden::No;
         // Without an index, the answer is from something other than an agent, such as a proxy.
         let found: Vec<Row> =
             if reply.status == 404 && reply.index.is_some() { Vec::new() } else { reply.json()? };
@@ -209,7 +231,7 @@ impl Reader {
             Some(0) => {}
             Some(_) => {
                 self.confirm_inner(What::Prefix(prefix.to_owned()), hidden, Listed::Keys(prefix))
-                    .await?
+                    .await?;
             }
         }
         rows.add(found);
@@ -219,10 +241,18 @@ impl Reader {
     /// Reads a source other than a key or a prefix.
     pub(super) async fn other(&mut self, what: &What) -> Result<String, Failure> {
         match what {
-            What::Health { service, near } => Ok(self
-                .list(&format!("/v1/health/service/{service}"), near, Listed::Service(service))
-                .await?
-                .0),
+            What::Health { service, near } => {
+                let path = format!("/v1/health/service/{service}");
+                let (text, hidden) = self.list(&path, near, Listed::Service(service)).await?;
+                // A long answer counts as filtered under any rules. An unused tag gives a short one, whose header still
+                // covers all instances.
+                if hidden == Hidden::Yes
+                    && self.get(&path, &[("tag", "-")]).await?.ok()?.is_filtered
+                {
+                    self.hiding.insert(what.clone());
+                }
+                Ok(text)
+            }
             What::Services => Ok(self.list("/v1/catalog/services", "", Listed::Services).await?.0),
             What::Nodes { near } => {
                 Ok(self.list("/v1/catalog/nodes", near, Listed::Nodes).await?.0)
@@ -381,12 +411,16 @@ impl Rows {
         if let Some(refusal) = self.refusals.get(what) {
             return Err(refusal.clone());
         }
+        serde_json::to_string(&self.of(what).collect::<Vec<_>>()).map_err(|it| it.to_string())
+    }
+
+    fn of(&self, what: &What) -> impl Iterator<Item = &Row> {
         let path = what.path().unwrap_or_default();
         let rows = self.by_key.range(path.to_owned()..).map(|it| it.1);
         let is_prefix = matches!(what, What::Prefix(_));
-        let rows = rows.take_while(|it| it.key == path || is_prefix && it.key.starts_with(path));
-        let rows: Vec<_> = rows.filter(|it| it.modify_index != 0 && what.covers(&it.key)).collect();
-        serde_json::to_string(&rows).map_err(|it| it.to_string())
+        let rows =
+            rows.take_while(move |it| it.key == path || is_prefix && it.key.starts_with(path));
+        rows.filter(|it| it.modify_index != 0 && what.covers(&it.key))
     }
 }
 

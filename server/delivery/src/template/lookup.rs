@@ -40,10 +40,6 @@ impl Run {
         pair
     }
 
-    fn hides_list(&self, source: &Source) -> bool {
-        self.data.answer(source).is_some_and(|it| it.hides_list)
-    }
-
     fn read_list(&mut self, source: &Source) -> Value {
         self.read(source).unwrap_or_else(|| list([]))
     }
@@ -83,8 +79,8 @@ pub(super) fn keys(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
         !key.is_empty() && !key.ends_with('/') && !is_deep
     };
     let pairs = list(items(&run.read_list(&source)).iter().filter(is_listed).cloned());
-    if !pairs.is_truthy() && run.hides_list(&source) {
-        return Err(format!("the access rules of the token hide {source}"));
+    if !pairs.is_truthy() {
+        run.data.confirm_empty(&source)?;
     }
     if name.starts_with("safe") && !pairs.is_truthy() {
         run.missing.push(source);
@@ -123,7 +119,11 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
         (statuses.contains(&"any") || statuses.contains(&text(it, "Status")))
             && (tag.is_empty() || items(get(it, "Tags")).iter().any(is_tag))
     };
-    Ok(list(items(&run.read_list(&source)).iter().filter(is_wanted).cloned()))
+    let instances = list(items(&run.read_list(&source)).iter().filter(is_wanted).cloned());
+    if !instances.is_truthy() {
+        run.data.confirm_empty(&source)?;
+    }
+    Ok(instances)
 }
 
 pub(super) fn catalog(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -134,7 +134,7 @@ pub(super) fn catalog(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
         }
         let source = Source::parse(&query, |it| What::Node(unmask(it)))?;
         let node = run.read(&source).unwrap_or(Value::Nil);
-        if !run.hides_list(&source) {
+        if run.data.confirm_empty(&source).is_ok() {
             return Ok(node);
         }
         // Only a template that uses the services fails.

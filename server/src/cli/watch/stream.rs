@@ -1,5 +1,8 @@
 //! `tribune watch -stream`: prints changes as they happen.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
 use tribune_client::blocking::block_on;
 
 use super::Watch;
@@ -17,7 +20,15 @@ impl Watch {
     ) -> Result<(), Failure> {
         let (path, query) = self.changes_request()?;
         let (mut stream, mut readiness) = (ChangeStream::new(&client.api, &path, &query), None);
+        let mut next_warning = Instant::now();
         loop {
+            if next_warning <= Instant::now() && stream.take_filtered() {
+                next_warning = Instant::now() + Duration::from_mins(1);
+                terminal.note(format!(
+                    "{} [WARN] watch.stream: the output lacks changes that the token may not see",
+                    log::now()
+                ));
+            }
             match block_on(&client.runtime, stream.next()) {
                 Ok(lines) if terminal.out.write_all(&lines).is_err() => return Ok(()),
                 Ok(_) => _ = readiness.get_or_insert_with(tribune_client::systemd::ready),

@@ -138,7 +138,7 @@ impl Proxy {
         let this = Self(listener.local_addr().unwrap(), Arc::default());
         let state = Arc::clone(&this.1);
         thread::spawn(move || {
-            listener.incoming().flatten().for_each(|it| _ = state.lock().unwrap().serve(it, agent))
+            listener.incoming().flatten().for_each(|it| _ = state.lock().unwrap().serve(it, agent));
         });
         this
     }

@@ -1,8 +1,10 @@
 //! What commands do with data that their token may not see, and which permissions they need.
 
+use serde_json::json;
+use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::delivery::Workplace;
 
-use super::Token;
+use super::{SERVICES, Token};
 use crate::accidents::start;
 
 #[test]
@@ -50,6 +52,69 @@ fn no_command_takes_forbidden_data_for_missing() {
     all.client.run(&["kv", "put", "common/other", "1"]);
     running.expect("hide all of it");
     assert_eq!(place.read("out"), "NOK\n");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_selection_of_instances_is_empty_only_if_none_is_hidden() {
+    let all = start();
+    for (node, tag, status) in [("open", "a", "critical"), ("closed", "b", "passing")] {
+        let (service, check) =
+            (json!({ "Service": "db", "Tags": [tag] }), json!({ "Name": "up", "Status": status }));
+        let body =
+            json!({ "Node": node, "Address": "10.0.0.1", "Service": service, "Check": check });
+        assert_eq!(all.client.put("/v1/catalog/register", body.to_string()).status, 200);
+    }
+    let token =
+        Token::new(&all.client, &format!(r#"{SERVICES} node "closed" {{ policy = "deny" }}"#));
+    let place = Workplace::new(all.client.http);
+    // The variables of a service do not depend on its health.
+    for (query, codes) in [("db", [14, 0]), ("b.db", [14, 14]), ("b.web", [0, 0])] {
+        place.write("in", &format!("{{{{ len (service `{query}`) }}}}"));
+        let lines =
+            ["template -once -template=in:out", &format!("env -once -service-query={query} true")];
+        let run = |line| {
+            place.start(place.command(line, &[]).env("CONSUL_HTTP_TOKEN", &token.secret)).wait()
+        };
+        assert_eq!(lines.map(run), codes.map(Some), "{query}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn running_commands_report_a_key_that_becomes_forbidden_and_catch_up_afterwards() {
+    const RULES: &str = r#"key_prefix "" { policy = "read" } key "app/other" { policy = "deny" }"#;
+    let (all, target) = (start(), Agent::dev());
+    let (client, place) = (&all.client, Workplace::new(all.client.http));
+    let put = |key: &str, value| _ = client.run(&["kv", "put", &format!("app/{key}"), value]);
+    ["a", "b", "c", "other"].into_iter().for_each(|it| put(it, "1"));
+    let token = Token::new(client, RULES);
+    place.write("program", "echo $a,$b,$c >> out; exec sleep 1000");
+    let import = format!(
+        "import -http-addr={} -consul={} -source-token={} -only=kv -follow -interval=200ms",
+        target.http, client.http, token.secret
+    );
+    let [env, watch, stream, import] = [
+        "env -prefix=app/ sh program",
+        "watch -type=keyprefix -prefix=app/ cat",
+        "watch -stream -type=keyprefix -prefix=app/",
+        &import,
+    ]
+    .map(|it| place.start(place.command(it, &[]).env("CONSUL_HTTP_TOKEN", &token.secret)));
+    place.expect("out", "1,1,1\n");
+    watch.expect("app/c");
+    import.expect("the source hides some of kv");
+    client.run(&["kv", "delete", "app/c"]);
+    place.expect("out", "1,1,1\n1,1,\n");
+
+    token.set_rules(client, &format!(r#"{RULES} key "app/b" {{ policy = "deny" }}"#));
+    put("b", "2");
+    [&env, &watch].into_iter().for_each(|it| it.expect("may no longer read"));
+    stream.expect("lacks changes");
+    token.set_rules(client, RULES);
+    place.expect("out", "1,1,1\n1,1,\n1,2,\n");
+    watch.expect("Mg==");
+    eventually("the import has the value", || target.get("/v1/kv/app/b?raw").text() == "2");
 }
 
 #[test]

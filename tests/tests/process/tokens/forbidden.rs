@@ -70,7 +70,7 @@ fn a_selection_of_instances_is_empty_only_if_none_is_hidden() {
     let place = Workplace::new(all.client.http);
     // The variables of a service do not depend on its health.
     for (query, codes) in [("db", [14, 0]), ("b.db", [14, 14]), ("b.web", [0, 0])] {
-        place.write("in", &format!("{{{{ len (service `{query}`) }}}}"));
+        place.write("in", format!("{{{{ len (service `{query}`) }}}}"));
         let lines =
             ["template -once -template=in:out", &format!("env -once -service-query={query} true")];
         let run = |line| {

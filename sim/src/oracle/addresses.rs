@@ -37,12 +37,14 @@ impl Addresses {
     }
 
     /// Checks a change that a leader has proposed. `server_at` returns the server that really has an address.
+    /// `is_empty` says whether a server runs without a log. It can tell the leader so before its gossip does.
     pub(crate) fn on_change(
         &mut self,
         report: &mut Report,
         it: &After<'_>,
         change: &Change,
         server_at: impl Fn(SocketAddr) -> Option<ServerId>,
+        is_empty: impl Fn(usize) -> bool,
     ) {
         if self.requested.take_if(|it| it == change).is_none()
             && let Change::Remove(id) = change
@@ -53,7 +55,9 @@ impl Addresses {
             }
             let was_wiped = self.wiped.contains(&host_of(*id));
             let alive = it.agent.members().filter(|it| it.status == Status::Alive);
-            let mut alive = alive.filter(|it| !(was_wiped && it.tags.contains_key("fresh")));
+            let mut alive = alive.filter(|it| {
+                !(was_wiped && (it.tags.contains_key("fresh") || is_empty(host_of(*id))))
+            });
             let member =
                 alive.find(|it| ServerId::from(it.id) == *id && server_at(it.addr) == Some(*id));
             report.require(member.is_none(), "RI-17", || {

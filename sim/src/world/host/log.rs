@@ -25,6 +25,9 @@ impl World {
                     &self.hosts[n].after(n),
                     change,
                     server_at,
+                    |server| {
+                        self.hosts[server].agent().is_some_and(|it| it.raft().last().index.0 == 0)
+                    },
                 );
             } else if matches!(output, Output::Event(Event::LogRepaired)) {
                 self.disks[n].on_repaired();

@@ -2,7 +2,7 @@
 //!
 //! A client agent that has any sets a member tag. Servers then ask it, so that each diagnosis names them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ use crate::rpc::{Call, Reply};
 /// What a client agent has announced, or what a server knows of the client agents.
 #[derive(Debug, Default)]
 pub(crate) struct Problems {
-    is_announced: bool,
+    /// While the tag is set: when to show it to a server again.
+    repeat_at: Option<Instant>,
     /// By client agent: when to ask it next, and its last answer.
     reported: BTreeMap<Arc<str>, (Instant, Option<Vec<Finding>>)>,
 }
@@ -42,11 +43,20 @@ impl Problems {
         let has_any = local.refusals().len() != 0
             || local.engine_error().is_some()
             || own_tokens(cx).any(|it| flaw(it.0, tokens.status(it.1)).is_some());
-        if std::mem::replace(&mut self.is_announced, has_any) != has_any {
+        let members = u32::try_from(membership.lan().live_count()).unwrap_or(u32::MAX);
+        let next = || cx.now() + REPEAT_MIN.max(REPEAT_PER_MEMBER * members);
+        if self.repeat_at.is_some() != has_any {
+            self.repeat_at = has_any.then(next);
             membership.set_state_tags(
                 cx.now(),
                 has_any.then(|| (TAG.to_owned(), "1".to_owned())).into_iter().collect(),
             );
+        } else if self.repeat_at.is_some_and(|it| it <= cx.now()) {
+            // Servers that restart together forget their members, until an exchange happens to reach one of them.
+            self.repeat_at = Some(next());
+            let server = cx.directory.pick(cx.now(), &BTreeSet::new());
+            let address = server.and_then(|it| it.1.parse().ok());
+            membership.join_members(cx.now(), address.into_iter().collect());
         }
     }
 
@@ -161,6 +171,10 @@ pub(crate) fn refused_rows(local: &LocalServices) -> Option<Finding> {
 
 /// The member tag of a client agent that has problems.
 const TAG: &str = "problems";
+
+/// The pause between two exchanges for that tag. A whole fleet causes at most two in a second.
+const REPEAT_MIN: Duration = Duration::from_secs(30);
+const REPEAT_PER_MEMBER: Duration = Duration::from_millis(500);
 
 const REGISTRATION_REFUSED: &str = "registration_refused";
 const TOKEN_REFUSED: &str = "token_refused";

@@ -77,8 +77,11 @@ impl World {
                     .any(|it| it.service_id == "aged" && it.status == status)
             }
         };
-        self.register(host, token);
-        self.wait(STABLE_MIN, has_status(Status::Passing));
+        // After the other faults, the agent may still pause before it writes to the catalog.
+        self.wait(MINUTE, |world| {
+            world.register(host, token);
+            world.wait(STABLE_MIN, has_status(Status::Passing))
+        });
         self.revoke(host, token, narrows);
         let holds = self.wait(MINUTE, has_status(Status::Critical));
         self.access.checks.require(

@@ -24,8 +24,8 @@ pub(crate) struct Consensus {
     admitted: Option<ClusterId>,
     /// Whether an operator has replaced the servers of the cluster, and the log does not have all of that yet.
     recovering: bool,
-    /// Whether the disk has no space for the log.
-    disk_full: bool,
+    /// Since when the disk has no space for the log.
+    disk_full: Option<Instant>,
     /// Whether this server refuses proposals, because it is about to transfer its leadership.
     is_resigning: bool,
     /// Whether another server has asked for pre-votes since the last message of the leader.
@@ -92,7 +92,7 @@ impl Consensus {
             raft,
             admitted: None,
             recovering,
-            disk_full: false,
+            disk_full: None,
             is_resigning: false,
             is_leader_doubted: false,
             snapshots: (snapshot, snapshot),
@@ -285,20 +285,29 @@ impl Consensus {
 
     /// Whether the disk has no space for the log.
     pub(crate) const fn is_disk_full(&self) -> bool {
-        self.disk_full
+        self.disk_full.is_some()
+    }
+
+    /// Whether writes wait for the successor of this leader, because its disk is full. A slow voter can miss the first
+    /// transfer, and Raft then repeats it after a pause.
+    pub(crate) fn awaits_successor(&self, cx: &Cx) -> bool {
+        let has_others = 1 < self.raft.configuration().voters.len();
+        self.disk_full.is_some_and(|since| {
+            self.is_transferring() || has_others && cx.now() < since + cx.config().hold_max
+        })
     }
 
     /// The disk is full. Another server may have space, so this one stops leading if it can.
     pub(crate) fn on_disk_full(&mut self, cx: &mut Cx, advice: String) {
         cx.event(Event::NoSpace { advice });
-        self.disk_full = true;
+        self.disk_full.get_or_insert(cx.now());
         // This fails if no other server can lead, or if a transfer is already in progress.
         _ = self.update(cx, |raft, now| raft.transfer(now, None));
     }
 
     /// The disk has space again.
     pub(crate) fn on_disk_space(&mut self, cx: &mut Cx) {
-        self.disk_full = false;
+        self.disk_full = None;
         cx.event(Event::Space);
     }
 

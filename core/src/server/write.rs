@@ -554,7 +554,7 @@ impl Writes {
 /// applied the last revocation yet. One with a full disk leaves the entry to its successor, while it may get one.
 fn can_propose(cx: &Cx, consensus: &Consensus, (entry, mark): (&Entry, Option<Mark>)) -> bool {
     let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry) || mark.is_some();
-    let hands_over = consensus.is_disk_full() && consensus.is_transferring();
+    let hands_over = consensus.awaits_successor(cx);
     !hands_over && if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
 }
 

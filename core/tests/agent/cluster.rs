@@ -335,6 +335,25 @@ fn a_leader_transfers_leadership_before_it_stops() {
 }
 
 #[test]
+fn a_write_waits_after_a_leader_with_a_full_disk_has_failed_to_hand_over() {
+    let mut world = World::of(3);
+    world.run(Duration::from_secs(4));
+    let leader = world.leader().unwrap();
+    let dead = world.follower();
+    world.stop(&dead);
+    let transfer =
+        format!("/v1/operator/raft/transfer-leader?id={}", NodeId::from(world.id(&dead)));
+    world.ask(&leader, Method::Put, &transfer, "");
+    world.input(&leader, tribune_core::Input::NoSpace("free some".into()));
+    let write = world.ask(&leader, Method::Put, "/v1/kv/a", "1");
+    world.run(Duration::from_secs(2));
+    assert!(!world.is_answered(&write));
+    world.ask(&leader, Method::Put, "/v1/operator/raft/transfer-leader", "");
+    world.run(Duration::from_secs(1));
+    assert_eq!(world.reply(write).status, 200);
+}
+
+#[test]
 fn the_catalog_shows_which_servers_are_alive() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(6));

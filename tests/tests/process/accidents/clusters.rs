@@ -139,7 +139,10 @@ fn empty_servers_wait_for_a_stopped_one_and_nothing_advises_to_wipe_it() {
     (1..3).for_each(|it| all.wipe(it));
     all.prepare_server();
     all.servers[1..].iter_mut().for_each(Agent::spawn);
-    assert!(finding(&all.servers[3], "bootstrap_delayed").contains("n1 is down"));
+    // Until gossip has the news, the finding names the server by its address.
+    eventually("the finding names the stopped server", || {
+        finding(&all.servers[3], "bootstrap_delayed").contains("n1 is down")
+    });
     assert_eq!(all.servers[3].get("/v1/status/leader").text(), r#""""#);
     assert_eq!(all.client.get("/v1/kv/config/colour").status, 500);
 

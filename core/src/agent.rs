@@ -470,10 +470,11 @@ impl Agent {
     fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
         let misses_servers = || match &self.server {
             Some(server) => server.misses_servers(&self.cx),
-            None => self
-                .cx
-                .directory
-                .are_silent(|name| self.membership.lan().doubts(self.cx.now(), name)),
+            None => self.cx.directory.are_silent(|name| {
+                let lan = self.membership.lan();
+                lan.doubts(self.cx.now(), name)
+                    || lan.member(name).is_some_and(|it| self.home.is_foreign(&self.cx, it.addr))
+            }),
         };
         Ok(self.membership.is_alone(pool)? || pool == PoolKind::Lan && misses_servers())
     }

@@ -271,6 +271,14 @@ impl Home {
         }
     }
 
+    /// Whether a member of another cluster has recently spoken from this address. That shows sooner than probes that the
+    /// own member there is gone.
+    pub(crate) fn is_foreign(&self, cx: &Cx, address: SocketAddr) -> bool {
+        self.strangers
+            .get(&address)
+            .is_some_and(|(it, at)| cx.now() < *at + MEMORY && it.tags.origin() != cx.origin)
+    }
+
     /// The change of this agent's cluster, and the members of other ones that have spoken recently.
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
         let (now, node) = (cx.now(), &cx.config().name);

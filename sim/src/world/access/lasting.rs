@@ -153,11 +153,8 @@ impl World {
                     it.kind == kind && it.problem.contains(cause) && !it.advice.is_empty()
                 })
             });
-            last = (
-                world.problems(),
-                findings.iter().map(|it| (it.kind.clone(), it.subject.clone())).collect(),
-                findings,
-            );
+            let named = findings.iter().map(|it| (it.kind.clone(), it.subject.clone())).collect();
+            last = (world.problems(&named), named, findings);
             if last.0 != last.1 || !names_cause {
                 since = world.now;
             }
@@ -178,7 +175,8 @@ impl World {
     }
 
     /// What is wrong, as the diagnosis should name it.
-    fn problems(&mut self) -> Problems {
+    fn problems(&mut self, named: &Problems) -> Problems {
+        let clocks: Vec<_> = (0..self.hosts.len()).map(|it| self.wall(it)).collect();
         let mut all = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             let state = self.access.newest(host.datacenter);
@@ -186,11 +184,21 @@ impl World {
             let is_outdated = host.agent().map(Agent::local).is_none_or(|it| {
                 meta != Some(&it.config().meta) || entropy::problem(state, it, &[]).is_some()
             });
+            // A token stays until the leader's clock has reached its expiry. A server goes by its own clock, and a
+            // client agent by that of any server that it asks.
+            let has_expired = |at| match host.is_server {
+                true => at <= clocks[n],
+                false => {
+                    clocks.iter().any(|it| at <= *it)
+                        && named.contains(&("token_refused".into(), host.name.clone()))
+                }
+            };
             let lacks_token = self.access.has_tokens()
-                && state.token(&Token::for_dns(n).secret().digest()).is_none_or(|(_, it)| {
-                    [Resource::Service, Resource::Node]
-                        .iter()
-                        .any(|of| it.most(*of, b"") < Access::Read)
+                && state.token(&Token::for_dns(n).secret().digest()).is_none_or(|(row, it)| {
+                    row.token().and_then(|it| it.expires).is_some_and(has_expired)
+                        || [Resource::Service, Resource::Node]
+                            .iter()
+                            .any(|of| it.most(*of, b"") < Access::Read)
                 });
             all.extend(is_outdated.then_some(("registration_refused", &*host.name)));
             all.extend(lacks_token.then_some(("token_refused", &*host.name)));

@@ -238,6 +238,7 @@ impl World {
         let servers: Vec<_> = (0..self.plan.servers)
             .map(|it| self.replace_server(it, leaves_one && it == 0))
             .collect();
+        self.access.is_rebuilt = true;
         self.run_until(self.now + REBUILD_MAX);
         let rebuilt = servers.iter().find_map(|it| self.origin_of(*it));
         let origins: Vec<_> = clients.iter().map(|it| self.origin_of(*it)).collect();

@@ -57,6 +57,8 @@ pub(super) struct Access {
     pub(super) checks: Checks,
     /// Whether the plan is gentle, and there was no fault so far.
     pub(super) is_calm: bool,
+    /// Whether new servers have replaced the primary datacenter, so that its log no longer explains answers.
+    pub(super) is_rebuilt: bool,
     /// By host.
     agents: Vec<Agent>,
     switches_modes: bool,
@@ -146,6 +148,7 @@ impl Access {
         Self {
             setup,
             checks: Checks::default(),
+            is_rebuilt: false,
             is_calm: setup.is_gentle && !plan.duplicate_name,
             agents: (0..plan.hosts()).map(agent).collect(),
             switches_modes: plan.has(|it| *it == Fault::Errand(Errand::SwitchMode)),

@@ -88,6 +88,9 @@ impl Access {
         let verdict = request.verdict(response);
         assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
         self.check_secrets_in(&request, response);
+        if self.is_rebuilt && request.datacenter == 0 {
+            return;
+        }
         // A change may conflict with another one, and DNS fails without a valid token.
         if self.is_calm && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {
             let kind = if self.switches_modes {

@@ -142,7 +142,7 @@ async fn mirror(
         for (side, node, outcome) in send(apis, due).await {
             bridge.on_outcome(side, &node, &outcome, now());
             if matches!(outcome, Outcome::Sent | Outcome::Failed(_)) {
-                _ = written[side as usize].send(node.to_lowercase());
+                _ = written[side as usize].send(node.to_ascii_lowercase());
             }
             match outcome {
                 Outcome::Kept if kept.insert((side, node.clone())) => {

@@ -161,7 +161,8 @@ async fn changes(
         }
         for name in names {
             let node = node(api, &name).await?;
-            report(Observation::Node(name, node.map(Box::new)));
+            // Tribune ignores only the case of ASCII letters, and Consul that of all.
+            report(Observation::Node(name.to_lowercase(), node.map(Box::new)));
         }
     }
 }
@@ -175,7 +176,7 @@ async fn changed(query: &mut BlockingQuery) -> Result<Option<BTreeSet<String>>, 
     let changes: Value = decode(reply)?;
     let name = |change: &Value| {
         let row = &change[if change["New"].is_null() { "Old" } else { "New" }];
-        row["Node"].as_str().unwrap_or_else(|| text(&row["Node"], "Node")).to_lowercase()
+        row["Node"].as_str().unwrap_or_else(|| text(&row["Node"], "Node")).to_ascii_lowercase()
     };
     Ok(Some(items(&changes).iter().map(name).collect()))
 }
@@ -185,7 +186,7 @@ async fn node(api: &ApiClient, name: &str) -> Result<Option<Node>, String> {
     let summary: Option<Summary> = if reply.status == 404 { None } else { decode(reply)? };
     let listed: Option<Listed> = read(api, &format!("catalog/node/{name}")).await?;
     // This endpoint also finds a node by the beginning of its id.
-    let head = listed.map(|it| it.node).filter(|it| it.name.to_lowercase() == name);
+    let head = listed.map(|it| it.node).filter(|it| it.name.eq_ignore_ascii_case(name));
     Ok(summary.zip(head).map(|(summary, head)| summary.with(head)))
 }
 

@@ -89,6 +89,24 @@ pub(super) fn shows(agent: &Agent, service: &str, want: &str) {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
+fn a_node_with_a_capital_umlaut_is_followed_as_soon_as_any_other() {
+    let (old, new) = (Agent::start_as("old", &["-dev"]), Agent::start_as("new", &["-dev"]));
+    let _bridge = follow(&new, &format!("-consul={} -only=services -write-to-consul", old.http));
+    for (n, (status, want)) in
+        [("passing", "Ü*"), ("critical", ""), ("passing", "Ü*")].into_iter().enumerate()
+    {
+        register(&new, "Ü", "web", status);
+        // The second of these is sent after all earlier changes have arrived.
+        for later in [format!("a{n}"), format!("b{n}")] {
+            register(&new, "m", &later, "passing");
+            shows(&old, &later, "m*");
+        }
+        assert_eq!(healthy(&old, "web"), want);
+    }
+}
+
+#[test]
 fn a_machine_changes_sides_under_its_own_name_and_back() {
     let (old, new) = (Agent::start_as("old", &["-dev"]), Agent::start_as("new", &["-dev"]));
     let machine = |server: &Agent| {

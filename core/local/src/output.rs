@@ -133,6 +133,8 @@ pub enum Event {
     CheckMoved { check: String, from: String, to: String },
     /// The status of a check has changed, or a check that started as critical has its first output.
     StatusChanged { check: String, from: Status, to: Status, output: String },
+    /// A new service has a name that is not one DNS label.
+    NotInDns { service: String },
     /// A service was critical for too long, and was deregistered.
     Reaped { service: String, check: String },
     /// A file could not be read. It stays where it is.

@@ -172,6 +172,9 @@ fn report_agent(event: &agent::Event) {
         Event::StatusChanged { check, from, to, output: _ } => {
             info!(target: TARGET, check, %from, %to, "check status changed");
         }
+        Event::NotInDns { service } => {
+            warn!(target: TARGET, service, "DNS cannot find a name with a dot or above 63 bytes");
+        }
         Event::Reaped { service, check } => {
             info!(
                 target: TARGET, service, check,

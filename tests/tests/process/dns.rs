@@ -142,3 +142,12 @@ fn a_failure_has_an_opt_record_if_the_question_has_one() {
         );
     }
 }
+
+#[test]
+fn the_log_and_the_page_of_a_service_say_that_a_name_with_a_dot_is_not_in_dns() {
+    let agent = Agent::dev();
+    agent.put("/v1/agent/service/register", r#"{"Name":"com.example.Demo"}"#);
+    agent.expect_log("DNS cannot find a name with a dot");
+    let page = agent.get("/ui/dc1/services/com.example.Demo");
+    assert!(page.text().contains("the name has a dot") && !page.text().contains("dig @"));
+}

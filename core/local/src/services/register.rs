@@ -349,6 +349,11 @@ impl LocalServices {
             // The configuration has not changed. Keep the row, because its tags may be from the catalog.
             return;
         }
+        if (row.name.contains('.') || 63 < row.name.len())
+            && !self.tables.services.contains_key(&id)
+        {
+            self.event(Event::NotInDns { service: row.name.clone() });
+        }
         self.write_file(origin, persist::service_path(&id), || persist::service(&definition));
         self.tables.memory.set(Key::Service(id.clone()), memory::of_service(&definition));
         let service = LocalService { definition, origin, row, is_restored: false };

@@ -111,11 +111,7 @@ impl Page for Service<'_> {
             (self.frame.selection(&ACTIONS, &[self.name]))
             (self.list.pager(self.counts.total(), "instance"))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
-            (terminal(&[
-                ("API", format!("curl 'localhost:8500/v1/health/service/{name}?passing'")),
-                ("DNS", format!("dig @localhost -p 8600 -q {} SRV +short", shell_word(&self.dns()))),
-                ("Command", format!("tribune watch -type=service -service={name} cat")),
-            ]))
+            (terminal(&self.commands(&name)))
         }
     }
 }
@@ -139,8 +135,21 @@ impl Service<'_> {
         !self.is_built_in() && self.frame.may_write(Resource::Service, self.name)
     }
 
-    fn dns(&self) -> String {
-        format!("{}.service.{}.{}", self.name, self.frame.datacenter, self.domain)
+    /// `None`: the name is not one label. DNS would take what precedes a dot for a tag.
+    fn dns(&self) -> Option<String> {
+        let is_label = !self.name.contains('.') && self.name.len() < 64;
+        is_label.then(|| format!("{}.service.{}.{}", self.name, self.frame.datacenter, self.domain))
+    }
+
+    /// `name` is that of the service, as it stands in a URL.
+    fn commands(&self, name: &str) -> Vec<(&'static str, String)> {
+        let mut all =
+            vec![("API", format!("curl 'localhost:8500/v1/health/service/{name}?passing'"))];
+        all.extend(self.dns().map(|it| {
+            ("DNS", format!("dig @localhost -p 8600 -q {} SRV +short", shell_word(&it)))
+        }));
+        all.push(("Command", format!("tribune watch -type=service -service={name} cat")));
+        all
     }
 
     fn has_versions(&self) -> bool {
@@ -181,7 +190,11 @@ impl Service<'_> {
                 @if !self.tags.is_empty() {
                     div { dt { "Tags" } dd { @for tag in &self.tags { span.tag { (tag) } " " } } }
                 }
-                div { dt { "DNS" } dd { code { (dns) } " " (copy(&dns, "name")) } }
+                div {
+                    dt { "DNS" }
+                    @if let Some(dns) = dns { dd { code { (dns) } " " (copy(&dns, "name")) } }
+                    @else { dd { "None, because the name has a dot or more than 63 bytes" } }
+                }
             }
         }
     }

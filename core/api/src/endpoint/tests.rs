@@ -30,9 +30,9 @@ fn a_path_leads_to_an_endpoint_a_redirect_or_an_error() {
         ("/v1/kv/..", "moved /v1"),
         ("/../..", "moved /"),
         ("/v1/kv/..y", r#"/v1/kv/ "..y""#),
-        ("/v1/kv/a%00b", "400 "),
-        ("/v1/kv/a%0Ab", "400 "),
-        ("/v1/kv/a%C2%A0b", "400 "),
+        ("/v1/kv/a%00b", UNPRINTABLE),
+        ("/v1/kv/a%0Ab", UNPRINTABLE),
+        ("/v1/kv/a%C2%A0b", UNPRINTABLE),
         ("/v1/kv/a%FFb", r#"/v1/kv/ "a�b""#),
         ("/v1/agent/service/register", r#"/v1/agent/service/register """#),
         ("/v1/agent/service/registered", r#"/v1/agent/service/ "registered""#),
@@ -135,3 +135,6 @@ fn a_plain_path_needs_no_other_check() {
         assert!(is_final || !is_plain(&path), "{path}");
     }
 }
+
+const UNPRINTABLE: &str =
+    "400 The path has a control character, an invisible character, or a space other than U+0020";

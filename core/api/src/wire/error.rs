@@ -47,7 +47,9 @@ pub enum Error {
     BadRequest(Cow<'static, str>),
 
     /// The path contains an unprintable character.
-    #[error("")]
+    #[error(
+        "The path has a control character, an invisible character, or a space other than U+0020"
+    )]
     UnprintablePath,
 
     /// Another agent has refused the request, because its token or its sender lacks a permission.

@@ -143,7 +143,7 @@ fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
         let setting = "limits.txn_max_req_len";
         return Err(Error::BodyTooLarge { len: len as u64, max: max as u64, setting });
     }
-    let operations = operation::parse(&ask.request.body, ask.context)?;
+    let operations = operation::parse(&ask.request.body, ask.has("bulk"), ask.context)?;
     let refused: Vec<Outcome> = operations
         .iter()
         .map(|it| match it {

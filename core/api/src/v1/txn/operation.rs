@@ -18,21 +18,25 @@ use crate::wire::error::Error;
 /// operation.
 type Operation = Result<Command, String>;
 
-/// Parses all operations.
+/// Parses all operations. `is_bulk` allows more of them, if each sets or deletes one key.
 ///
 /// # Errors
 ///
 /// The body is no list of operations, or a limit is exceeded.
-pub(super) fn parse(text: &[u8], context: &Context) -> Result<Vec<Operation>, Error> {
+pub(super) fn parse(
+    text: &[u8],
+    is_bulk: bool,
+    context: &Context,
+) -> Result<Vec<Operation>, Error> {
     let failed =
         |error: Error| Error::bad(format!("Failed to parse body: {}", body::reason(&error)));
     let value = body::parse(text).map_err(failed)?;
-    if let Some(count) = value.as_array().map(Vec::len).filter(|it| OPERATIONS_MAX < *it) {
-        return Err(Error::TooLarge(format!(
-            "Transaction contains too many operations ({count} > {OPERATIONS_MAX})"
-        )));
-    }
+    let count = value.as_array().map_or(0, Vec::len);
+    check_count(count, if is_bulk { BULK_MAX } else { OPERATIONS_MAX })?;
     let operations = operations(&value, context).map_err(failed)?;
+    if !operations.iter().flatten().all(changes_one_key) {
+        check_count(count, OPERATIONS_MAX)?;
+    }
     for operation in operations.iter().flatten() {
         if let Command::Kv(
             kv::Command::Set { key, value, .. }
@@ -51,6 +55,20 @@ pub(super) fn parse(text: &[u8], context: &Context) -> Result<Vec<Operation>, Er
         }
     }
     Ok(operations)
+}
+
+fn check_count(count: usize, max: usize) -> Result<(), Error> {
+    if max < count {
+        return Err(Error::TooLarge(format!(
+            "Transaction contains too many operations ({count} > {max})"
+        )));
+    }
+    Ok(())
+}
+
+const fn changes_one_key(command: &Command) -> bool {
+    use kv::Command::{Cas, Delete, DeleteCas, Set};
+    matches!(command, Command::Kv(Set { .. } | Cas { .. } | Delete { .. } | DeleteCas { .. }))
 }
 
 /// Whether a transaction tries to write, even if its operations are invalid.
@@ -267,3 +285,6 @@ fn unknown(kind: &str, verb: &str) -> String {
 
 /// As in newer releases of the original.
 const OPERATIONS_MAX: usize = 128;
+
+/// The same with `?bulk`.
+const BULK_MAX: usize = 5_000;

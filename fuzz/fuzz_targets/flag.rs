@@ -28,7 +28,7 @@ fuzz_target!(|text: &str| {
     assert!(!String::from_utf8_lossy(&page).contains("<xmp>"));
 
     let bytes = escaped(&base64(flag.as_bytes()));
-    for action in ["switch", "percentage"] {
+    for action in ["switch", "percentage", "kill-switch", "kill-switch"] {
         let (cas, percent) = (api.store.view().all().kv_get(b"flags/a").0, escaped(percent));
         let form = format!("do={action}&percent={percent}&cas={cas}&bytes={bytes}");
         if api.call(Post, "/ui/dc1/flags/a", form).0 == 303 {

@@ -52,7 +52,7 @@ pub(crate) fn summary(old: &str, new: &str) -> Option<Markup> {
         diff.iter_all_changes().filter(|it| it.tag() != ChangeTag::Equal).collect();
     Some(html! {
         @for change in changes.iter().take(SUMMARY_LINES) {
-            @let line = change.value().trim();
+            @let line = change.value().trim_end_matches(['\r', '\n']);
             @let start = &line[..line.floor_char_boundary(80)];
             @let is_new = change.tag() == ChangeTag::Insert;
             code.pass-ink[is_new].crit-ink[!is_new] {

@@ -132,6 +132,11 @@ impl List {
     /// The links to the other pages of the list. `total` is the number of rows on all pages, and `what`
     /// the name of one.
     pub(crate) fn pager(&self, total: usize, what: &str) -> Markup {
+        self.pager_with(total, what, "")
+    }
+
+    /// Like [`pager`](Self::pager). Each link ends with `parameters`.
+    pub(crate) fn pager_with(&self, total: usize, what: &str, parameters: &str) -> Markup {
         let first = self.page * Self::PAGE_LEN;
         let last = (first + Self::PAGE_LEN).min(total);
         html! {
@@ -142,11 +147,11 @@ impl List {
                 }
                 span.end {
                     @if 0 < self.page {
-                        a.button href=(self.link(|it| it.page -= 1)) rel="prev" { "Previous page" }
+                        a.button href=(self.link(|it| it.page -= 1) + parameters) rel="prev" { "Previous page" }
                         " "
                     }
                     @if last < total {
-                        a.button href=(self.link(|it| it.page += 1)) rel="next" { "Next page" }
+                        a.button href=(self.link(|it| it.page += 1) + parameters) rel="next" { "Next page" }
                     }
                 }
             }

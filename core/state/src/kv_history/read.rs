@@ -123,6 +123,12 @@ impl<'a> Reader<'a> {
         Ok(versions)
     }
 
+    /// The last change of a key that the history has.
+    pub fn kv_newest_version(self, key: &[u8]) -> Option<&'a Version> {
+        let newest = self.state.kv_history.of(&Bytes::copy_from_slice(key)).next_back();
+        newest.filter(|_| self.sees_key(key)).map(|it| it.1)
+    }
+
     /// The rows of the keys that existed at a moment, in order.
     ///
     /// # Errors

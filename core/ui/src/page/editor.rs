@@ -29,7 +29,7 @@ pub struct Editor<'a> {
     pub flags: u64,
     /// The syntax of the text.
     pub syntax: Syntax,
-    /// Why the text does not have this syntax.
+    /// Why the text is refused.
     pub invalid: Option<String>,
 }
 
@@ -74,7 +74,8 @@ impl Editor<'_> {
         html! {
             section.form #buttons aria-label="Actions" {
                 div.row {
-                    button.main name="do" value="save" { "Save" @if self.invalid.is_some() { " anyway" } }
+                    button.main name="do" value="save" { "Save" }
+                    @if self.invalid.is_some() { button.danger #anyway name="do" value="save-anyway" { "Save anyway" } }
                     button.no-script name="do" value="review" { "Review" }
                     a.button href=(page.frame.links.key(page.key)) { "Cancel" }
                     small { "Not saved if another user has changed the key in the meantime." }
@@ -89,7 +90,7 @@ impl Editor<'_> {
         html! {
             p.verdict #verdict role="status" {
                 @if let Some(why) = &self.invalid {
-                    span.s.crit aria-hidden="true" {} "Not " (self.syntax.name()) ": " (why)
+                    span.s.crit aria-hidden="true" {} (why)
                 } @else if self.syntax != Syntax::Text {
                     span.s.pass aria-hidden="true" {} "Valid " (self.syntax.name())
                 }

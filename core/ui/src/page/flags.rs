@@ -5,11 +5,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
 
-use crate::Page;
 use crate::component::{heading, hidden, live_every, note, terminal};
 use crate::frame::Frame;
 use crate::link::key_path;
 use crate::list::List;
+use crate::{Action, Page};
 
 /// The flags of a set, and the sets in it.
 #[derive(Clone, Debug)]
@@ -30,6 +30,26 @@ pub struct Flags<'a> {
     pub sets: Vec<&'a [u8]>,
     /// The flags.
     pub rows: Vec<FlagRow<'a>>,
+}
+
+/// The flags of a set, with the kill switches of those whose variants are booleans.
+#[derive(Clone, Debug)]
+pub struct FlagsWithSwitches<'a> {
+    /// The page.
+    pub flags: Flags<'a>,
+    /// One for each row.
+    pub switches: Vec<Option<KillSwitch>>,
+}
+
+/// What the kill switch of a flag does next.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum KillSwitch {
+    /// Gives `false` to each caller.
+    TurnOff,
+    /// Gives `true` to each caller of a flag without a rule.
+    TurnOn,
+    /// Applies the rule again.
+    Resume,
 }
 
 /// A flag.
@@ -119,6 +139,26 @@ impl Page for Flags<'_> {
     }
 
     fn content(&self) -> Markup {
+        self.content_with(&[])
+    }
+}
+
+impl Page for FlagsWithSwitches<'_> {
+    fn frame(&self) -> &Frame<'_> {
+        self.flags.frame()
+    }
+
+    fn title(&self) -> &str {
+        self.flags.title()
+    }
+
+    fn content(&self) -> Markup {
+        self.flags.content_with(&self.switches)
+    }
+}
+
+impl Flags<'_> {
+    fn content_with(&self, switches: &[Option<KillSwitch>]) -> Markup {
         let (links, set) = (&self.frame.links, key_path(self.set, false));
         let base = if set.is_empty() { String::new() } else { format!("v1/flags/{set}") };
         let example = format!("tribune kv put flags/{set}dark true");
@@ -143,7 +183,7 @@ impl Page for Flags<'_> {
                         "Sets" @for it in &self.sets { " " a.button href=(links.flags(it)) { (last(it)) } }
                     }
                 }
-                div #flags { (self.table()) }
+                div #flags { (self.table(switches)) }
             }
             (terminal(&[
                 ("API", format!("curl -X POST localhost:8500/{base}ofrep/v1/evaluate/flags")),
@@ -151,12 +191,13 @@ impl Page for Flags<'_> {
             ]))
         }
     }
-}
 
-impl Flags<'_> {
     fn heading(&self) -> Markup {
+        let may_create = self.frame.allows(Action::CreateKey, [b"flags/", self.set].concat());
+        let actions =
+            html! { (live_every(2)) @if may_create { (Action::CreateKey.link("New flag", &[])) } };
         let Some((_, inner)) = self.set.split_last() else {
-            return html! { div.top { h1 { "Flags" } div.end { (live_every(2)) } } };
+            return html! { div.top { h1 { "Flags" } div.end { (actions) } } };
         };
         let links = &self.frame.links;
         let outer = inner.iter().rposition(|it| *it == b'/').map(|end| &inner[..=end]);
@@ -164,7 +205,7 @@ impl Flags<'_> {
             a href=(links.flags(b"")) { "Flags" }
             @if let Some(outer) = outer { " / " a href=(links.flags(outer)) { (last(outer)) } }
         };
-        heading(&breadcrumbs, &html! { (last(self.set)) }, &live_every(2))
+        heading(&breadcrumbs, &html! { (last(self.set)) }, &actions)
     }
 
     /// The filter and the context are in one form, so that a change of one keeps the other.
@@ -179,7 +220,7 @@ impl Flags<'_> {
         }
     }
 
-    fn table(&self) -> Markup {
+    fn table(&self, switches: &[Option<KillSwitch>]) -> Markup {
         let is_tried = !self.context.is_empty() && self.invalid.is_none();
         html! {
             @if !self.rows.is_empty() {
@@ -192,14 +233,16 @@ impl Flags<'_> {
                             th { span.vh { "Actions" } }
                         }
                     }
-                    @for row in &self.rows { (self.row(row, is_tried)) }
+                    @for (n, row) in self.rows.iter().enumerate() {
+                        (self.row(row, switches.get(n).copied().flatten(), is_tried))
+                    }
                 }
             } @else if self.sets.is_empty() { (self.list.no_match("flags")) }
             @if self.is_incomplete { p.page { "These are the first ones. The filter finds others." } }
         }
     }
 
-    fn row(&self, row: &FlagRow<'_>, is_tried: bool) -> Markup {
+    fn row(&self, row: &FlagRow<'_>, switch: Option<KillSwitch>, is_tried: bool) -> Markup {
         let link = self.frame.links.key(row.key);
         let name = row.key.rsplit(|it| *it == b'/').next().unwrap_or_default();
         let name = percent_encode(name, NON_ALPHANUMERIC);
@@ -207,12 +250,18 @@ impl Flags<'_> {
             tbody id={ "f-" (name) } {
                 tr {
                     td.fill { a.name href=(link) { (row.name) } }
-                    td.fill.w2[is_tried] { (row.kind.description()) }
+                    td.fill.w2[is_tried] {
+                        @match switch {
+                            Some(KillSwitch::TurnOn) => (FlagKind::Boolean(false).description()),
+                            Some(KillSwitch::Resume) => { (FlagKind::Boolean(false).description()) ", its rule is suspended" }
+                            Some(KillSwitch::TurnOff) | None => (row.kind.description()),
+                        }
+                    }
                     @if is_tried { td.fill { (row.result()) } }
                     td {
                         div.flag {
                             @if self.frame.may_write(Resource::Key, row.key) {
-                                form method="post" action={ "./" (name) } { (row.controls()) }
+                                form method="post" action={ "./" (name) } { (row.controls(switch)) }
                             }
                             a.button.plain href={ (link) "#versions" } aria-label={ "History of " (row.name) } {
                                 "History"
@@ -240,7 +289,7 @@ impl FlagRow<'_> {
     }
 
     /// The button of the percentage comes first, because Enter in a field presses the first one.
-    fn controls(&self) -> Markup {
+    fn controls(&self, kill_switch: Option<KillSwitch>) -> Markup {
         let Some((bytes, flags, index)) = &self.stored else { return html! {} };
         let switch = match (&self.kind, self.kind.is_on() == Some(true)) {
             (FlagKind::Boolean(_), true) => "Turn off",
@@ -248,6 +297,11 @@ impl FlagRow<'_> {
             (_, true) => "Disable",
             (_, false) => "Enable",
         };
+        let kill_switch = kill_switch.map(|it| match it {
+            KillSwitch::TurnOff => "Turn off",
+            KillSwitch::TurnOn => "Turn on",
+            KillSwitch::Resume => "Resume",
+        });
         html! {
             (hidden("bytes", bytes)) (hidden("flags", flags)) (hidden("cas", index.0))
             @if let Some((variant, percent)) = &self.percentage {
@@ -256,7 +310,9 @@ impl FlagRow<'_> {
                 span { "% " (short(variant)) }
                 button name="do" value="percentage" aria-label={ "Set the percentage of " (self.name) } { "Set" }
             }
-            button.switch name="do" value="switch" formnovalidate aria-label={ (switch) " " (self.name) } { (switch) }
+            @for (word, label) in [("switch", switch)].into_iter().chain(kill_switch.map(|it| ("kill-switch", it))) {
+                button.switch name="do" value=(word) formnovalidate aria-label={ (label) " " (self.name) } { (label) }
+            }
         }
     }
 }

@@ -3,10 +3,12 @@
 use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
-use super::keys::{Keys, Size, TreeRow, last_name};
+use super::keys::{Keys, Pane, Size, TreeRow, last_name};
+use super::{Instances, as_text};
 use crate::action::{Action, menu};
 use crate::component::time;
 use crate::list::List;
+use crate::{Frame, Page};
 
 /// The content of a folder.
 #[derive(Clone, Debug)]
@@ -21,6 +23,26 @@ pub struct Folder {
     pub has_history: bool,
 }
 
+/// A folder with the values of its keys, and the instances that read them.
+#[derive(Clone, Debug)]
+pub struct FolderPage<'a> {
+    /// The page, whose pane is a [`Folder`].
+    pub keys: Keys<'a>,
+    /// One for each row of the folder. An inner folder has none.
+    pub previews: Vec<Option<Preview<'a>>>,
+    /// The instances.
+    pub instances: Instances,
+}
+
+/// What the row of a key shows of it.
+#[derive(Clone, Debug)]
+pub struct Preview<'a> {
+    /// The whole value.
+    pub value: &'a [u8],
+    /// The client that has written it.
+    pub author: Option<String>,
+}
+
 /// The keys that match a search.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
@@ -33,6 +55,47 @@ pub struct Found<'a> {
     /// Whether the search ended early.
     pub is_incomplete: bool,
 }
+
+impl Page for FolderPage<'_> {
+    fn frame(&self) -> &Frame<'_> {
+        self.keys.frame()
+    }
+
+    fn title(&self) -> &str {
+        self.keys.title()
+    }
+
+    fn content(&self) -> Markup {
+        self.keys.around(&html! {
+            @if let Pane::Folder(it) = &self.keys.pane { (it.content(&self.keys, &self.previews)) }
+            (self.instances.content())
+        })
+    }
+}
+
+impl Preview<'_> {
+    /// The beginning of the value. A name that suggests a secret hides it from people who look at the same screen.
+    fn content(&self, name: &str) -> Markup {
+        let name = name.to_lowercase();
+        let is_secret = ["credential", "passw", "private", "secret", "token"]
+            .iter()
+            .any(|it| name.contains(it))
+            || name.ends_with("key");
+        let starts_character = |at: &usize| self.value[*at] & 0xc0 != 0x80;
+        let end =
+            (PREVIEW_LEN..self.value.len()).find(starts_character).unwrap_or(self.value.len());
+        html! {
+            @match as_text(&self.value[..end]) {
+                Some("") => span.soft { "empty" },
+                _ if is_secret => span.soft { "open to see" },
+                Some(text) => code { (text) @if end < self.value.len() { "…" } },
+                None => span.soft { "binary" },
+            }
+        }
+    }
+}
+
+const PREVIEW_LEN: usize = 80;
 
 impl Folder {
     pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
@@ -49,7 +112,7 @@ impl Folder {
         }
     }
 
-    pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>, previews: &[Option<Preview<'_>>]) -> Markup {
         if self.rows.is_empty() && self.list.page == 0 {
             let empty = html! {
                 div.empty {
@@ -66,14 +129,25 @@ impl Folder {
         }
         html! {
             table {
-                thead { tr { th { "Name" } th.r { "Size" } th.r { "Changed" } } }
-                @for (row, changed) in &self.rows {
+                thead {
+                    tr {
+                        th { "Name" } th { "Value" } @if self.has_history { th.w3 { "By" } }
+                        th.w2.r { "Size" } th.r { "Changed" }
+                    }
+                }
+                @for (n, (row, changed)) in self.rows.iter().enumerate() {
+                    @let preview = previews.get(n).and_then(Option::as_ref);
                     tbody {
                         tr {
                             td.fill {
                                 a.name href=(page.frame.links.key(&row.key)) { (last_name(&row.key)) }
                             }
-                            td.r.soft {
+                            td.preview { @if let Some(it) = preview { (it.content(&last_name(&row.key))) } }
+                            @if self.has_history {
+                                @let author = preview.and_then(|it| it.author.as_deref());
+                                td.w3.soft.preview title=[author] { (author.unwrap_or_default()) }
+                            }
+                            td.w2.r.soft {
                                 (row.size.text())
                                 @if row.size == Size::Keys(1, false) { " key" } @else if row.is_folder() { " keys" }
                             }

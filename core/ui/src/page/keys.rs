@@ -92,6 +92,23 @@ impl Page for Keys<'_> {
     }
 
     fn content(&self) -> Markup {
+        self.around(&html! {
+            @match &self.pane {
+                Pane::Folder(it) => (it.content(self, &[])),
+                Pane::Found(it) => (it.content(self)),
+                Pane::Value(it) => { (it.content(self)) (history(self)) }
+                Pane::Comparison(it) => { (it.content(self)) (history(self)) }
+                Pane::History => (history(self)),
+                Pane::Editor(it) => (it.content(self)),
+                Pane::Absent => { div.empty { h2 { "No key has this name" } } (history(self)) }
+            }
+        })
+    }
+}
+
+impl Keys<'_> {
+    /// The heading and the tree, with this main part.
+    pub(super) fn around(&self, pane: &Markup) -> Markup {
         let title = if self.key.is_empty() { "Keys".into() } else { last_name(self.key) };
         let may_write = self.frame.may_write(Resource::Key, self.key);
         let end = html! {
@@ -114,24 +131,12 @@ impl Page for Keys<'_> {
             @if let Some(done) = self.frame.done { (done.note(&undo)) }
             div.kv.leaf[!is_list] {
                 (self.tree())
-                div {
-                    @match &self.pane {
-                        Pane::Folder(it) => (it.content(self)),
-                        Pane::Found(it) => (it.content(self)),
-                        Pane::Value(it) => { (it.content(self)) (history(self)) }
-                        Pane::Comparison(it) => { (it.content(self)) (history(self)) }
-                        Pane::History => (history(self)),
-                        Pane::Editor(it) => (it.content(self)),
-                        Pane::Absent => { div.empty { h2 { "No key has this name" } } (history(self)) }
-                    }
-                }
+                div { (pane) }
             }
             (terminal(&self.commands()))
         }
     }
-}
 
-impl Keys<'_> {
     /// Links to the folders that contain the key.
     fn breadcrumbs(&self) -> Markup {
         let inner = self.key.strip_suffix(b"/").unwrap_or(self.key);

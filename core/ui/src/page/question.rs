@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::Page;
 use crate::action::Action;
 use crate::component::hidden;
-use crate::frame::Frame;
+use crate::frame::{Frame, Section};
 
 /// The question before an action.
 #[derive(Clone, Debug)]
@@ -106,7 +106,7 @@ impl Page for Question<'_> {
     }
 
     fn title(&self) -> &str {
-        self.action.label()
+        if self.frame.section == Section::Flags { "New flag" } else { self.action.label() }
     }
 
     fn content(&self) -> Markup {
@@ -114,9 +114,12 @@ impl Page for Question<'_> {
         let is_dangerous = self.action.is_dangerous();
         let focused =
             self.fields.iter().position(|it| is_possible && matches!(it, Field::Text { .. }));
-        // The original's URL for a new key is below its folder.
-        let (page, label) =
-            if self.action == Action::CreateKey { ("./", "Continue") } else { ("?", self.title()) };
+        let (page, label) = match (self.frame.section, self.action) {
+            (Section::Flags, _) => ("?", "Create"),
+            // The original's URL for a new key is below its folder.
+            (_, Action::CreateKey) => ("./", "Continue"),
+            _ => ("?", self.title()),
+        };
         html! {
             form.form #question method="post" action=(page) {
                 h1 { (self.title()) }

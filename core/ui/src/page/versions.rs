@@ -6,7 +6,7 @@ use tribune_base::id::Index;
 use tribune_base::json::base64;
 use tribune_base::time::{Duration, WallTime};
 
-use super::keys::Keys;
+use super::keys::{Keys, Pane};
 use super::value::{as_text, show};
 use crate::component::{ago, bytes, hidden, period, section};
 use crate::diff::{difference, summary};
@@ -126,6 +126,7 @@ pub(super) fn history(page: &Keys<'_>) -> Markup {
         let text = html! { p.soft { "Earlier values are not kept here. With " (setting) ", servers keep those of all keys." } };
         return section("versions", "History", &text);
     };
+    let view = if matches!(page.pane, Pane::History) { "&history" } else { "" };
     let table = html! {
         table {
             thead {
@@ -134,16 +135,17 @@ pub(super) fn history(page: &Keys<'_>) -> Markup {
                     th { span.vh { "Actions" } }
                 }
             }
-            @for version in rows { (version.row(page)) }
+            @for (n, it) in rows.iter().enumerate() { (it.row(page, n == 0 || rows[n - 1].index != it.index)) }
         }
-        @if List::PAGE_LEN < *total { (list.pager(*total, "version")) }
+        @if List::PAGE_LEN < *total { (list.pager_with(*total, "version", view)) }
         p.page { "Up to " (count) " versions of a key are kept for " (period(*age)) "." }
     };
     html! { @if *total != 0 { (section("versions", "History", &table)) } }
 }
 
 impl Version<'_> {
-    fn row(&self, page: &Keys<'_>) -> Markup {
+    /// `is_first`: no row above it has the same index.
+    fn row(&self, page: &Keys<'_>, is_first: bool) -> Markup {
         let link = page.frame.links.key(self.key);
         html! {
             tbody {
@@ -152,10 +154,13 @@ impl Version<'_> {
                         @if let Some(at) = self.at { (ago(at)) }
                         @if self.is_current { " " span.tag.only-wide { "current" } }
                     }
-                    td.w2.soft { (self.author.as_deref().unwrap_or_default()) }
+                    td.w2.soft.author { (self.author.as_deref().unwrap_or_default()) }
                     td.fill.change {
                         @if self.key != page.key { p { a href=(link) { (String::from_utf8_lossy(self.key)) } } }
                         (self.change())
+                        @if is_first && page.may_roll_back() {
+                            p.soft { a href={ "?version=" (self.index.prev()) } { "Roll back the folder to before this…" } }
+                        }
                     }
                     td.w3.soft { (self.index) }
                     td.r.soft {
@@ -173,18 +178,22 @@ impl Version<'_> {
     }
 
     fn change(&self) -> Markup {
-        let lines = |old, new| summary(as_text(old)?, as_text(new)?);
         html! {
             @match (self.previous.map(|it| it.1), self.value) {
                 (_, None) => "deleted",
                 (None, _) if self.is_creation => "created",
                 (None, _) => "oldest known value",
-                (old, new) if old == new => "same value",
-                (Some(old), Some(new)) => {
-                    @if let Some(lines) = lines(old, new) { (lines) }
-                    @else { (bytes(old.len())) " → " (bytes(new.len())) }
-                }
+                (Some(old), Some(new)) => (changed_lines(old, new)),
             }
         }
+    }
+}
+
+pub(super) fn changed_lines(old: &[u8], new: &[u8]) -> Markup {
+    let lines = || summary(as_text(old)?, as_text(new)?);
+    html! {
+        @if old == new { "same value" }
+        @else if let Some(lines) = lines() { (lines) }
+        @else { (bytes(old.len())) " → " (bytes(new.len())) }
     }
 }

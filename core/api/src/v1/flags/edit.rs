@@ -1,10 +1,11 @@
 //! The changes of a flag that the web interface offers.
 
 use serde_json::{Value, json};
+use tribune_ui::page::KillSwitch;
 
-use super::flag::Flag;
+use super::flag::{Flag, Variants};
 use super::split::share;
-use super::text::{self, FLAG_LEN};
+use super::text;
 use super::value;
 use crate::sort;
 
@@ -15,6 +16,8 @@ pub(crate) enum Change {
     Switch,
     /// Gives this percentage of the users the first of two variants.
     Percentage(f64),
+    /// Presses the [`kill_switch`].
+    KillSwitch,
 }
 
 impl Change {
@@ -31,15 +34,75 @@ impl Change {
                     (0.0..=100.0).contains(&percent).then(|| (percent * 100.0).round())? as u32;
                 let unit = if part.is_multiple_of(100) { 100 } else { 1 };
                 // The order stays, so a greater percentage keeps all users of a smaller one.
+                let mut only = None;
                 for (share, weight) in shares(&mut document)?.iter_mut().zip([part, 10_000 - part])
                 {
                     *share = json!([share[0], weight / unit]);
+                    only = only.or_else(|| {
+                        (weight == 10_000).then(|| value::text(&share[0]).into_owned())
+                    });
                 }
+                // A caller without a targeting key gets the default variant.
+                if let Some(name) = only.filter(|it| document["variants"].get(it).is_some())
+                    && document["targeting"].get("fractional").is_some()
+                {
+                    document["defaultVariant"] = name.into();
+                }
+            }
+            (Self::KillSwitch, flag) => {
+                let switch = kill_switch(flag)?;
+                press(switch, &mut document)?;
             }
         }
         let indented = stored.trim_ascii().contains(&b'\n').then(|| format!("{document:#}"));
         let mut texts = indented.into_iter().chain([document.to_string()]);
-        texts.find(|it| it.len() <= FLAG_LEN.max)
+        texts.find(|it| text::document(it.as_bytes()).is_ok())
+    }
+}
+
+/// What the kill switch of a flag does next. `None`: the flag has no variants, or not only booleans.
+pub(crate) fn kill_switch(flag: Flag<'_>) -> Option<KillSwitch> {
+    let Flag::Variants(flag) = flag else { return None };
+    let switch = match flag.targeting {
+        _ if !flag.is_enabled => KillSwitch::TurnOff,
+        Some(_) if is_suspended(flag) => KillSwitch::Resume,
+        None if flag.default.is_some_and(|it| *it.1 == false) => KillSwitch::TurnOn,
+        Some(_) | None => KillSwitch::TurnOff,
+    };
+    flag.values.values().all(Value::is_boolean).then_some(switch)
+}
+
+/// Whether the rule is `{"if": [true, "off", RULE]}`. That keeps `RULE` for later, in a form that flagd reads too.
+fn is_suspended(flag: Variants<'_>) -> bool {
+    let arguments = flag.targeting.and_then(|it| it["if"].as_array()).map(Vec::as_slice);
+    matches!(arguments, Some([Value::Bool(true), Value::String(name), Value::Object(_)])
+        if flag.values.get(name).is_some_and(|it| *it == false))
+}
+
+fn press(switch: KillSwitch, document: &mut Value) -> Option<()> {
+    let Flag::Variants(flag) = Flag::of(document).ok()? else { return None };
+    let (has_rule, is_suspended, is_on) =
+        (flag.targeting.is_some(), is_suspended(flag), switch == KillSwitch::TurnOn);
+    let existing = flag.values.iter().find(|it| *it.1 == is_on).map(|it| it.0.clone());
+    let mut names = (0..).map(|n| if is_on { "on" } else { "off" }.to_owned() + &"_".repeat(n));
+    let name = existing.or_else(|| names.find(|it| !flag.values.contains_key(it)))?;
+    document["variants"][&name] = is_on.into();
+    document["state"] = "ENABLED".into();
+    if switch == KillSwitch::Resume {
+        document["targeting"] = document["targeting"]["if"][2].take();
+    } else if !has_rule {
+        document["defaultVariant"] = name.into();
+    } else if !is_suspended {
+        document["targeting"] = json!({ "if": [true, name, document["targeting"]] });
+    }
+    Some(())
+}
+
+/// Turns `true` or `false` into a flag with both variants.
+pub(crate) fn give_variants(document: &mut Value) {
+    if let Value::Bool(is_on) = *document {
+        let default = if is_on { "on" } else { "off" };
+        *document = json!({ "state": "ENABLED", "variants": { "on": true, "off": false }, "defaultVariant": default });
     }
 }
 
@@ -54,11 +117,7 @@ pub(crate) fn percentage(mut document: Value) -> Option<(String, f64)> {
 /// The two shares of the only `fractional` of a flag. A flag with two values and no rule first gets one that has
 /// the same results.
 fn shares(document: &mut Value) -> Option<&mut [Value; 2]> {
-    if let Value::Bool(is_on) = *document {
-        let (variants, default) =
-            (json!({ "on": true, "off": false }), if is_on { "on" } else { "off" });
-        *document = json!({ "state": "ENABLED", "variants": variants, "defaultVariant": default });
-    }
+    give_variants(document);
     let Flag::Variants(flag) = Flag::of(document).ok()? else { return None };
     if flag.targeting.is_none() {
         let default = flag.default?.0;

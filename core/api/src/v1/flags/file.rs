@@ -46,6 +46,7 @@ pub fn import(text: &str, hash: &str) -> Result<BTreeMap<String, String>, String
 /// The value of a key as a flag in a file. It has the field `hash` only if flagd would divide its users differently.
 pub fn export(value: &[u8]) -> Result<Value, String> {
     let mut flag = text::document(value).map_err(|it| it.details)?;
+    super::edit::give_variants(&mut flag);
     if let Flag::Constant(it) = Flag::of(&flag).map_err(|it| it.details)? {
         return Ok(
             json!({ "state": "ENABLED", "variants": { "default": it }, "defaultVariant": "default" }),

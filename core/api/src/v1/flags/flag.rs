@@ -174,4 +174,4 @@ fn find<'a>(variants: &'a Map<String, Value>, name: &str) -> Option<(&'a str, &'
 const DEFINING_FIELDS: [&str; 4] = ["state", "variants", "defaultVariant", "targeting"];
 
 /// flagd adds the last two to the flags that it exports.
-const OTHER_FIELDS: [&str; 5] = ["hash", "metadata", "description", "source", "selector"];
+const OTHER_FIELDS: [&str; 6] = ["hash", "key", "metadata", "description", "source", "selector"];

@@ -238,6 +238,34 @@ fn a_greater_percentage_keeps_the_users_of_a_smaller_one() {
 }
 
 #[test]
+fn zero_and_a_hundred_percent_hold_for_callers_without_a_targeting_key() {
+    for (stored, percent, want) in
+        [("true", 0.0, "false DEFAULT"), ("false", 100.0, "true DEFAULT")]
+    {
+        let stored = Change::Percentage(percent).apply(stored.as_bytes()).unwrap();
+        assert_eq!(resolve(&stored, &json!({})).unwrap(), want);
+    }
+}
+
+#[test]
+fn the_kill_switch_gives_false_to_each_caller_and_keeps_the_rule() {
+    let press = |it: &str| Change::KillSwitch.apply(it.as_bytes()).unwrap();
+    let split = Change::Percentage(99.0).apply(b"true").unwrap();
+    let single = r#"{"state":"ENABLED","variants":{"off":true},"defaultVariant":"off"}"#;
+    let exported = file::export(b"true").unwrap().to_string();
+    for stored in [&split, single, &exported, &press(&split).replace("ENABLED", "DISABLED")] {
+        for context in [json!({}), user(1)] {
+            assert!(resolve(&press(stored), &context).unwrap().starts_with("false"), "{stored}");
+            assert!(
+                resolve(&press(&press(stored)), &context).unwrap().starts_with("true"),
+                "{stored}"
+            );
+        }
+    }
+    assert_eq!(press(&press(&split)), split);
+}
+
+#[test]
 fn a_change_keeps_the_rest_of_a_flag() {
     let split = |on, off| json!({ "fractional": [{ "var": "team" }, ["on", on], ["off", off]] });
     let flag = |on, off| with_rule(&json!({ "if": [{ "var": "staff" }, "on", split(on, off)] }));

@@ -8,13 +8,13 @@ use tribune_base::json::base64;
 use tribune_base::time::WallTime;
 use tribune_state::Topic;
 use tribune_state::kv::{self, Entry};
-use tribune_ui::page::{FlagKind, FlagRow, Flags, Tried};
-use tribune_ui::{List, Section};
+use tribune_ui::page::{Field, FlagKind, FlagRow, Flags, FlagsWithSwitches, KillSwitch, Tried};
+use tribune_ui::{Action, List, Section};
 
 use super::form::{Fields, no_such_form};
 use super::frame::{Unhealthy, frame};
 use super::keys::is_folder;
-use super::{Path, Place, list, no_such_page};
+use super::{Path, Place, list, no_such_page, question};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
 use crate::plan::Context;
@@ -29,6 +29,8 @@ use crate::wire::error::Error;
 pub(super) struct FlagsPage {
     folder: Bytes,
     list: List,
+    /// Whether the page is the form for a new flag.
+    is_form: bool,
     /// The context that the user tries, and the time for the rules.
     pub(super) trial: Option<(String, WallTime)>,
 }
@@ -37,7 +39,7 @@ impl FlagsPage {
     pub(super) fn get(ask: &Ask<'_>, path: &Path<'_>) -> Result<Self, Error> {
         let trial = ask.filled("context").map(|it| (it.to_owned(), WallTime(0)));
         let folder = Some(key(path)).filter(|it| is_folder(it)).ok_or_else(no_such_page)?;
-        Ok(Self { folder, list: list(ask)?, trial })
+        Ok(Self { folder, list: list(ask)?, is_form: ask.has("ask"), trial })
     }
 
     pub(super) fn topic(&self) -> Topic {
@@ -49,6 +51,9 @@ impl FlagsPage {
     }
 
     pub(super) fn render(&self, place: Place, cx: &QueryContext<'_>) -> String {
+        if self.is_form {
+            return question::render(place, Section::Flags, Action::CreateKey, self.form(), cx);
+        }
         let filter = self.list.filter.to_lowercase();
         let matches = |key: &&[u8]| {
             let name = String::from_utf8_lossy(&key[self.folder.len()..]).to_lowercase();
@@ -61,7 +66,8 @@ impl FlagsPage {
         let valid =
             context.as_ref().and_then(|(context, now)| Some((context.as_ref().ok()?, *now)));
         let entries = flags.iter().take(ROWS_MAX).filter_map(|it| cx.snapshot.kv_get(it).1);
-        tribune_ui::render(&Flags {
+        let (rows, switches) = entries.map(|it| self.row(it, valid)).unzip();
+        let flags = Flags {
             frame: frame(place, Section::Flags, &Unhealthy::new(cx.snapshot), cx),
             set: &self.folder[FOLDER.len()..],
             list: &self.list,
@@ -69,11 +75,27 @@ impl FlagsPage {
             invalid: context.as_ref().and_then(|it| Some(&*it.0.as_ref().err()?.details)),
             is_incomplete: ROWS_MAX < sets.len().max(flags.len()) || keys.next().is_some(),
             sets: sets.iter().take(ROWS_MAX).map(|it| &it[FOLDER.len()..]).collect(),
-            rows: entries.map(|it| self.row(it, valid)).collect(),
-        })
+            rows,
+        };
+        tribune_ui::render(&FlagsWithSwitches { flags, switches })
     }
 
-    fn row<'a>(&self, entry: &'a Entry, trial: Option<(&Value, WallTime)>) -> FlagRow<'a> {
+    fn form(&self) -> question::Content {
+        let options =
+            [("false", "Off"), ("true", "On")].map(|it| (it.0.to_owned(), it.1.to_owned())).into();
+        let fields = vec![
+            Field::text("name", "Name", ""),
+            Field::text("description", "Description", ""),
+            Field::Select { name: "value", label: "Value", options },
+        ];
+        (vec![format!("In /{}", String::from_utf8_lossy(&self.folder))], fields)
+    }
+
+    fn row<'a>(
+        &self,
+        entry: &'a Entry,
+        trial: Option<(&Value, WallTime)>,
+    ) -> (FlagRow<'a>, Option<KillSwitch>) {
         let name = String::from_utf8_lossy(&entry.key()[self.folder.len()..]).into_owned();
         let document = text::document(entry.value());
         let flag = document.as_ref().map_err(Clone::clone).and_then(Flag::of);
@@ -83,6 +105,7 @@ impl FlagsPage {
                 .map_err(|it| it.details)
                 .map(|it| Tried { value: it.value.map(Value::to_string), reason: it.reason.name() })
         });
+        let switch = flag.as_ref().ok().copied().and_then(edit::kill_switch);
         let kind = match flag {
             Ok(Flag::Constant(Value::Bool(is_on))) => FlagKind::Boolean(*is_on),
             Ok(Flag::Constant(value)) => FlagKind::Constant(value.to_string()),
@@ -93,14 +116,18 @@ impl FlagsPage {
             },
             Err(failure) => FlagKind::Broken(failure.details),
         };
-        FlagRow {
+        let row = FlagRow {
             key: entry.key(),
             stored: kind.is_on().map(|_| (base64(entry.value()), entry.flags(), entry.modify())),
-            percentage: document.ok().and_then(edit::percentage),
+            percentage: document
+                .ok()
+                .filter(|_| switch != Some(KillSwitch::Resume))
+                .and_then(edit::percentage),
             name,
             kind,
             tried,
-        }
+        };
+        (row, switch)
     }
 }
 
@@ -113,6 +140,7 @@ pub(super) fn change(
     let key = Some(key(path)).filter(|it| !is_folder(it)).ok_or_else(no_such_form)?;
     let change = match (fields.get("do"), fields.get("percent").map(str::parse)) {
         (Some("switch"), _) => Change::Switch,
+        (Some("kill-switch"), _) => Change::KillSwitch,
         (Some("percentage"), Some(Ok(percent))) if (0.0..=100.0).contains(&percent) => {
             Change::Percentage(percent)
         }
@@ -126,6 +154,22 @@ pub(super) fn change(
     check_len(ask, value.as_bytes())?;
     let (flags, index) = (fields.number("flags"), Index(fields.number("cas")));
     Ok(kv::Command::Cas { key, value: value.into(), flags, index })
+}
+
+/// The key and the value from the form for a new flag.
+pub(super) fn new_flag(path: &Path<'_>, fields: &Fields<'_>) -> Result<(Vec<u8>, String), Error> {
+    let name = fields.get("name").unwrap_or_default().trim();
+    if name.split('/').any(|it| ["", ".", ".."].contains(&it)) {
+        return Err(Error::bad("A flag needs a name that neither starts nor ends with a slash"));
+    }
+    let mut flag = Value::Bool(fields.get("value") == Some("true"));
+    if let Some(description) = fields.get("description").filter(|it| !it.is_empty()) {
+        edit::give_variants(&mut flag);
+        flag["description"] = description.into();
+    }
+    let value = format!("{flag:#}");
+    text::document(value.as_bytes()).map_err(|it| Error::bad(it.details))?;
+    Ok(([&key(path), name.as_bytes()].concat(), value))
 }
 
 fn key(path: &Path<'_>) -> Bytes {

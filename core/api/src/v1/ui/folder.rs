@@ -3,9 +3,10 @@
 use tribune_base::json::base64;
 use tribune_state::{Reader, kv};
 use tribune_ui::List;
-use tribune_ui::page::{Folder, Size, TreeRow};
+use tribune_ui::page::{Folder, Preview, Size, TreeRow};
 
 use super::keys::is_folder;
+use super::versions::author;
 use crate::evaluate::QueryContext;
 use crate::wire::json::{Json, object};
 
@@ -22,6 +23,12 @@ pub(super) fn folder(key: &[u8], list: &List, cx: &QueryContext<'_>) -> Folder {
     };
     let has_history = cx.snapshot.snapshot().kv_history_rule(key).is_some();
     Folder { list: list.clone(), total, rows: names.into_iter().map(row).collect(), has_history }
+}
+
+pub(super) fn preview<'a>(key: &[u8], cx: &QueryContext<'a>) -> Option<Preview<'a>> {
+    let entry = cx.snapshot.kv_get(key).1.filter(|_| !is_folder(key))?;
+    let author = cx.snapshot.kv_newest_version(key).and_then(|it| author(it, cx));
+    Some(Preview { value: entry.value(), author })
 }
 
 /// The keys of a folder in the format of `tribune kv import`.

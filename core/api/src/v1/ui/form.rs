@@ -9,7 +9,7 @@ use tribune_state::kv_history::{self, Keys, Moment};
 use tribune_state::{Entry, kv};
 use tribune_ui::{Done, Links, Syntax};
 
-use super::keys::{Draft, KeysPage, is_folder};
+use super::keys::{Draft, KeysPage, is_folder, syntax_error};
 use super::{AclPage, Page, Path, flags, read, see_other};
 use crate::ask::Ask;
 use crate::plan::{Plan, WriteAnswer};
@@ -101,12 +101,17 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
     };
     let key = path.key();
     let index = Index(fields.number("cas"));
+    let syntax = fields.get("syntax").and_then(Syntax::parse);
     match (path.section, action) {
-        ("kv", "save") if !key.is_empty() && fields.get("value").is_some() => {
+        ("kv", "save" | "save-anyway") if !key.is_empty() && fields.get("value").is_some() => {
             let value = Bytes::from(fields.text());
             crate::v1::kv::check_len(ask, &value)?;
             // After a conflict, the user may decide to replace the newer value, which is at this index.
             let over = fields.get("over").and_then(|it| it.parse().ok()).map(Index);
+            // The user has seen the verdict beside the conflict.
+            if action == "save" && over.is_none() && syntax_error(&key, &value, syntax).is_some() {
+                return Ok(Plan::Answer(Form::Save.response(false, index)));
+            }
             let (flags, index) = (fields.number("flags"), over.unwrap_or(index));
             commit(kv::Command::Cas { key, value, flags, index }.into(), Form::Save)
         }
@@ -114,7 +119,6 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             if let Some(plan) = ask.other_datacenter(&path.datacenter) {
                 return Ok(plan);
             }
-            let syntax = fields.get("syntax").and_then(Syntax::parse);
             let draft = Draft { text: fields.text(), index, syntax };
             crate::v1::kv::check_len(ask, draft.text.as_bytes())?;
             read(ask, path.depth, Page::Keys(KeysPage::edit(key, Some(draft))))
@@ -132,7 +136,9 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             commit(kv::Command::Cas { key, value, flags, index }.into(), Form::Restore)
         }
         ("kv", "restore-all") if key.ends_with(b"/") && index != Index(0) => {
-            let (keys, to) = (Keys::under(key), Moment::Index(Index(index.0 - 1)));
+            let to =
+                fields.get("to").map_or(Ok(index.0 - 1), str::parse).map_err(|_| no_such_form())?;
+            let (keys, to) = (Keys::under(key), Moment::Index(Index(to)));
             commit(
                 kv_history::Command::Rollback { keys, to, cas: Some(index) }.into(),
                 Form::Restore,

@@ -2,21 +2,20 @@
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
-use serde::de::IgnoredAny;
 use tribune_acl::{Needs, Resource};
-use tribune_base::hcl::{self, Format};
 use tribune_base::id::Index;
 use tribune_base::json::base64;
 use tribune_state::{Topic, kv};
-use tribune_ui::page::{Editor, Field, Found, Keys, Pane, Value, as_text};
+use tribune_ui::page::{Editor, Field, FolderPage, Found, Keys, Pane, Value, as_text};
 use tribune_ui::{Action, List, Section, Syntax};
 
 use super::frame::{Unhealthy, frame};
 use super::versions::{History, undo};
-use super::{Place, folder, list, locks, question};
+use super::{Place, folder, instances, list, locks, question};
 use crate::ask::Ask;
 use crate::evaluate::{Answer, QueryContext};
 use crate::plan::{Context, Plan};
+use crate::syntax::Format;
 use crate::v1::kv::needs_list;
 use crate::wire::error::Error;
 use crate::wire::http::Content;
@@ -43,6 +42,8 @@ enum View {
     },
     /// The newest changes in a folder.
     History,
+    /// What a return of a folder to this index would change.
+    Rollback(Index),
     /// The value at an index.
     Compare(Index),
     Question(Action),
@@ -84,6 +85,7 @@ pub(super) fn get(ask: &Ask<'_>, path: &str) -> Result<Result<KeysPage, Plan>, E
         (true, Some(text), _) => {
             View::Find { text: text.trim().to_lowercase(), in_values: ask.has("values") }
         }
+        (true, _, Some(index)) => View::Rollback(Index(index)),
         (false, _, Some(index)) => View::Compare(Index(index)),
         _ => View::Show,
     };
@@ -127,7 +129,8 @@ impl KeysPage {
     pub(super) fn answer(&self, place: Place, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let key: &[u8] = &self.key;
         let entry = cx.snapshot.kv_get(key).1;
-        let needs_history = !is_folder(key) || self.view == View::History;
+        let needs_history =
+            !is_folder(key) || matches!(self.view, View::History | View::Rollback(_));
         let history = if needs_history { History::of(&self.key, cx) } else { History::default() };
         let pane = match (&self.view, entry) {
             (View::Export, _) => return Ok(folder::export(key, cx).into()),
@@ -145,7 +148,7 @@ impl KeysPage {
                 let (rows, is_incomplete) = folder::find(key, text, *in_values, FOUND_MAX, cx);
                 Pane::Found(Found { text, in_values: *in_values, rows, is_incomplete })
             }
-            (View::History, _) => Pane::History,
+            (View::History | View::Rollback(_), _) => Pane::History,
             (View::Compare(index), _) => {
                 let missing =
                     || Error::not_found("The history does not have this version of the key");
@@ -178,7 +181,21 @@ impl KeysPage {
             versions: history.page(key, &self.list, cx),
             pane,
         };
-        Ok(Answer::new(Content::Html, tribune_ui::render(&page).into()).with_status(status))
+        let html = match (&self.view, &page.pane) {
+            (View::Rollback(to), _) => {
+                tribune_ui::render(&history.rollback(page, *to, &self.list, cx)?)
+            }
+            (_, Pane::Folder(it)) => {
+                let previews = it.rows.iter().map(|it| folder::preview(&it.0.key, cx)).collect();
+                tribune_ui::render(&FolderPage {
+                    keys: page,
+                    previews,
+                    instances: instances::of(key, cx),
+                })
+            }
+            _ => tribune_ui::render(&page),
+        };
+        Ok(Answer::new(Content::Html, html.into()).with_status(status))
     }
 }
 
@@ -220,7 +237,12 @@ fn editor<'a>(
     let stored = entry.map(|it| as_text(it.value()).unwrap_or_default());
     let stored_index = entry.map_or(Index(0), kv::Entry::modify);
     let text = draft.map(|it| it.text.as_str()).or(stored).unwrap_or_default();
-    let syntax = draft.and_then(|it| it.syntax).unwrap_or_else(|| Syntax::guess(key, text));
+    let detected = || {
+        let format =
+            Format::of(&String::from_utf8_lossy(key), text.as_bytes(), entry.map(kv::Entry::value));
+        FORMATS.iter().find(|it| it.1 == format).map_or(Syntax::Text, |it| it.0)
+    };
+    let syntax = draft.and_then(|it| it.syntax).unwrap_or_else(detected);
     Editor {
         text,
         stored,
@@ -230,33 +252,20 @@ fn editor<'a>(
         author: history.last_author(cx),
         flags: entry.map_or(0, kv::Entry::flags),
         syntax,
-        invalid: syntax_error(text, syntax),
+        invalid: syntax_error(key, text.as_bytes(), Some(syntax)),
     }
 }
 
-/// The reason why `text` does not have this syntax.
-fn syntax_error(text: &str, syntax: Syntax) -> Option<String> {
-    match syntax {
-        Syntax::Json => serde_json::from_str::<IgnoredAny>(text).err().map(|it| it.to_string()),
-        Syntax::Hcl => hcl::parse(text, Format::Hcl).err().map(|it| it.to_string()),
-        Syntax::Yaml => {
-            saphyr_parser::Parser::new_from_str(text).find_map(Result::err).map(|it| it.to_string())
-        }
-        Syntax::Text => None,
-    }
+/// Why `tribune kv apply` would refuse a value, or why it lacks the syntax that the editor has `selected`.
+pub(super) fn syntax_error(key: &[u8], value: &[u8], selected: Option<Syntax>) -> Option<String> {
+    let key = String::from_utf8_lossy(key);
+    let own = Format::of(&key, value, None);
+    let other = FORMATS.iter().find(|it| Some(it.0) == selected && it.1 != own).map(|it| it.1);
+    other.into_iter().chain([own]).find_map(|it| it.check(&key, value).err())
 }
+
+const FORMATS: [(Syntax, Format); 3] =
+    [(Syntax::Json, Format::Json), (Syntax::Yaml, Format::Yaml), (Syntax::Hcl, Format::Hcl)];
 
 /// The maximum number of results of a search.
 const FOUND_MAX: usize = 1_000;
-
-#[test]
-fn the_editor_checks_each_syntax() {
-    for (syntax, valid, invalid) in [
-        (Syntax::Json, "[1, 2]", "[1, 2"),
-        (Syntax::Hcl, "a = 1", "a = {"),
-        (Syntax::Yaml, "a:\n  - b\n", "a: [b\nc: d"),
-    ] {
-        assert_eq!(syntax_error(valid, syntax), None);
-        assert!(syntax_error(invalid, syntax).is_some(), "{invalid}");
-    }
-}

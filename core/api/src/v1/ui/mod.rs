@@ -18,6 +18,7 @@ mod folder;
 mod form;
 mod frame;
 mod history;
+mod instances;
 mod keys;
 mod leader;
 mod locks;

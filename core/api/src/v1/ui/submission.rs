@@ -11,7 +11,7 @@ use tribune_base::secret::Secret;
 use tribune_ui::{Action, Done, Links, form_encoded, key_path, segment};
 
 use super::form::{Fields, no_such_form};
-use super::{Path, see_other, service};
+use super::{Path, flags, see_other, service};
 use crate::limits::{self, Exceeded, Limits};
 use crate::plan::Context;
 use crate::sort;
@@ -86,6 +86,10 @@ impl Submission {
                 page = Links::new(path.depth, datacenter).key(&path.key());
                 (Done::Copied, form.copy(&path.key()))
             }
+            Action::CreateKey if path.section == "flags" => match flags::new_flag(&path, fields) {
+                Ok((key, value)) => (Done::Saved, Some(vec![form.create(&key, value)])),
+                Err(error) => return Some(Err(error)),
+            },
             Action::CreateKey | Action::DeleteFolder | Action::DeleteKey | Action::DeleteAcl => {
                 return None;
             }
@@ -244,6 +248,16 @@ impl Source<'_> {
         let (value, flags) = (self.fields.bytes("bytes")?, self.fields.get("flags")?);
         let request = self.put(&format!("kv/{}", key_path(key, false)), &[("flags", flags)], value);
         Some(vec![Task::new(self.datacenter, [request])])
+    }
+
+    fn create(&self, key: &[u8], value: String) -> Task {
+        let path = format!("kv/{}", key_path(key, false));
+        let read = OwnedRequest { method: Method::Get, ..self.put(&path, &[], "") };
+        let task = Task::new(
+            String::from_utf8_lossy(key),
+            [read, self.put(&path, &[("cas", "0")], value)],
+        );
+        Task { expects_absence: true, ..task }
     }
 
     /// A request for the endpoint at `path` below `/v1/`, in the datacenter of the form.

@@ -3,13 +3,15 @@
 use bytes::Bytes;
 use tribune_acl::Resource;
 use tribune_base::id::Index;
+use tribune_state::acl::Kind;
 use tribune_state::kv::Entry;
-use tribune_state::kv_history::{self, Keys};
+use tribune_state::kv_history::{self, Keys, Moment};
 use tribune_ui::List;
-use tribune_ui::page::{Comparison, Restore, Version, Versions};
+use tribune_ui::page::{self, Comparison, KeyChange, Restore, RollbackPage, Version, Versions};
 
 use super::keys::is_folder;
 use crate::evaluate::QueryContext;
+use crate::wire::error::Error;
 
 /// The versions of a key or of the keys in a folder, the newest first.
 #[derive(Default)]
@@ -21,7 +23,7 @@ impl History {
         Self(cx.snapshot.kv_versions(&keys).unwrap_or_default())
     }
 
-    /// One page of the versions. A folder has only the first. `None`: the history is off.
+    /// One page of the versions. `None`: the history is off.
     pub(super) fn page<'a>(
         &'a self,
         key: &[u8],
@@ -30,8 +32,12 @@ impl History {
     ) -> Option<Versions<'a>> {
         let rule = cx.snapshot.snapshot().kv_history_rule(key)?;
         let rows: Vec<_> = list.on_page(0..self.0.len()).map(|n| self.row(n, cx)).collect();
-        let total = if is_folder(key) { rows.len() } else { self.0.len() };
-        Some(Versions { limits: (rule.versions_max, rule.age_max), list, total, rows })
+        Some(Versions {
+            limits: (rule.versions_max, rule.age_max),
+            list,
+            total: self.0.len(),
+            rows,
+        })
     }
 
     /// The version at `index` beside the `current` one. `None`: the history has no such value.
@@ -44,6 +50,27 @@ impl History {
         let n = self.0.iter().position(|it| it.index == index)?;
         let restore = restore(self.0[n].entry.as_ref()?, current);
         Some(Comparison { version: self.row(n, cx), current: current.map(Entry::value), restore })
+    }
+
+    /// The page that returns the folder of `keys` to the index `to`.
+    pub(super) fn rollback<'a>(
+        &self,
+        keys: page::Keys<'a>,
+        to: Index,
+        list: &'a List,
+        cx: &QueryContext<'a>,
+    ) -> Result<RollbackPage<'a>, Error> {
+        let folder = Keys::under(Bytes::copy_from_slice(keys.key));
+        let all = cx.snapshot.kv_compare(&folder, Moment::NOW, Moment::Index(to))?;
+        let changes = list.on_page(all.iter()).filter_map(|[now, then]| {
+            Some(KeyChange {
+                key: now.or(*then)?.key(),
+                old: now.map(Entry::value),
+                new: then.map(Entry::value),
+            })
+        });
+        let cas = self.0.first().map_or(Index(0), |it| it.index);
+        Ok(RollbackPage { keys, to, cas, list, total: all.len(), changes: changes.collect() })
     }
 
     /// The client that has made the newest change.
@@ -67,12 +94,20 @@ impl History {
     }
 }
 
-fn author(version: &kv_history::Version, cx: &QueryContext<'_>) -> Option<String> {
-    let it = version.author.as_ref().filter(|it| cx.may_read(Resource::Node, &it.agent))?;
-    Some(match it.address {
+/// The token by the beginning of its accessor. Its description needs `acl:read`, and the address `node:read`.
+pub(super) fn author(version: &kv_history::Version, cx: &QueryContext<'_>) -> Option<String> {
+    let it = version.author.as_ref()?;
+    let token = it.accessor.map(|id| {
+        match cx.snapshot.acl_row((Kind::Token, id)).filter(|it| !it.description.is_empty()) {
+            Some(row) => format!("{:.60} ({:.8})", row.description, id.to_string()),
+            None => format!("token {:.8}", id.to_string()),
+        }
+    });
+    let place = cx.may_read(Resource::Node, &it.agent).then(|| match it.address {
         Some(address) => format!("{address} via {}", it.agent),
         None => it.agent.clone(),
-    })
+    });
+    token.into_iter().chain(place).reduce(|token, place| format!("{token}, {place}"))
 }
 
 /// What undoes the change of a key or folder at the index `at`. A key needs no history, because the change

@@ -21,6 +21,7 @@ pub mod pid;
 pub mod program;
 mod reload;
 pub mod retry;
+pub mod rows;
 pub mod session;
 mod state;
 pub mod supervisor;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gotmpl::Value;
-use tribune_base::secret::Digest;
+use tribune_api::delivery;
 
 use crate::source::{Place, Source, What};
 use crate::template::rows;
@@ -46,6 +46,14 @@ impl Answer {
     pub(crate) fn new(what: &What, text: &str) -> Result<Self, String> {
         Ok(Self { value: rows::decode(what, text)?, text: text.into(), hides_list: false })
     }
+
+    /// The names and the last changes of the keys in the answer for a key or a prefix.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = (&str, u64)> {
+        let index = |it: &Value| if let Value::Uint(index) = it { *index } else { 0 };
+        rows::items(&self.value)
+            .iter()
+            .map(move |it| (rows::text(it, "Path"), index(rows::get(it, "ModifyIndex"))))
+    }
 }
 
 impl PartialEq for Answer {
@@ -78,13 +86,10 @@ impl Data {
 }
 
 impl Part {
-    /// Names a version of these keys and prefixes. It is made of names and indexes, so it reveals no value.
+    /// Names a version of these keys and prefixes.
     pub(crate) fn version(&self, keys: &[What]) -> String {
-        let answers = keys.iter().filter_map(|it| self.answers.get(it));
-        let pairs = answers.flat_map(|it| rows::items(&it.value));
-        let line = |it| format!("{:?} {}\n", rows::text(it, "Path"), rows::get(it, "ModifyIndex"));
-        let mut digest = Digest::of(&[pairs.map(line).collect::<String>().as_bytes()]).to_string();
-        digest.truncate(16);
-        digest
+        delivery::version(
+            &mut keys.iter().filter_map(|it| self.answers.get(it)).flat_map(Answer::keys),
+        )
     }
 }

@@ -1,9 +1,12 @@
 //! Carries the data of the feed to the outputs, and does what [`Progress`] decides.
 
+mod versions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::process::CommandExt as _;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,17 +23,21 @@ use crate::log::Level;
 use crate::owed::OwedMark;
 use crate::program::Order;
 use crate::progress::{Progress, State};
-use crate::report::{Outbox, Report};
+use crate::report::Outbox;
 use crate::settings::{Form, Mode, Settings};
+use crate::snapshot::Snapshot;
 use crate::source::{Place, Source};
 use crate::supervise::Program;
 use crate::template::{Environment, Hindrance, Rendering};
+use crate::turns::SharedRollout;
+use versions::Versions;
 
 /// The ways to the other parts of the process.
 pub(crate) struct Links<'a> {
     pub(crate) orders: &'a mpsc::Sender<Order>,
     pub(crate) outbox: &'a watch::Sender<Outbox>,
     pub(crate) reload: &'a Notify,
+    pub(crate) rollout: &'a SharedRollout,
 }
 
 impl Links<'_> {
@@ -73,16 +80,23 @@ pub(crate) struct Delivery {
     /// Whether systemd was told that all outputs exist.
     is_ready: bool,
     has_program: bool,
-    /// The index and the version of the keys that were last applied.
-    applied: (u64, String),
+    /// The content of each output by its name, as it was last installed.
+    installed: BTreeMap<String, Rc<Content>>,
+    /// When the rollout has last held back the installs that were due.
+    held_at: Option<Instant>,
+    versions: Versions,
 }
 
 #[derive(Default)]
 struct Rendered {
     used: BTreeMap<Source, Option<Answer>>,
-    content: Option<Content>,
-    /// The keys whose last values are in the content. The data alone would not give it, and is no good copy.
-    deleted: Vec<Source>,
+    content: Option<Rc<Content>>,
+    /// Why the values cannot be rendered.
+    error: Option<String>,
+    /// Whether the last values of deleted keys are in the content. The data alone would not give it, and is no good copy.
+    has_deleted: bool,
+    /// Those that are in the log.
+    warnings: Vec<String>,
 }
 
 #[derive(PartialEq)]
@@ -113,7 +127,9 @@ impl Delivery {
             uses_copy: false,
             is_ready: false,
             has_program: false,
-            applied: Default::default(),
+            installed: BTreeMap::new(),
+            held_at: None,
+            versions: Versions::new(copy.as_ref().map(|it| Snapshot::of_copy(&it.0))),
             settings,
             api,
             copy_file,
@@ -125,7 +141,8 @@ impl Delivery {
     pub(crate) fn succeeded_by(self, mut settings: Settings, api: ApiClient) -> Self {
         settings.timeout = settings.timeout.filter(|_| !self.progress.has_all());
         let mut next = Self::new(settings, api);
-        (next.applied, next.has_program) = (self.applied, self.has_program);
+        (next.versions, next.installed, next.has_program) =
+            (self.versions, self.installed, self.has_program);
         next.progress.inherit(&self.progress);
         for output in &next.settings.outputs {
             let earlier = self.settings.outputs.iter().find(|it| it.name == output.name);
@@ -147,10 +164,18 @@ impl Delivery {
             }
             let copy_at = (self.copy.is_some()).then_some(self.started + COPY_AFTER);
             let times = [copy_at.filter(|it| Instant::now() < *it), self.give_up_at()];
-            let deadline = times.into_iter().flatten().chain(self.progress.deadline()).min();
+            let others = [
+                self.progress.deadline(self.held_at),
+                links.rollout.machine.borrow().deadline(Instant::now()),
+            ];
+            let deadline = times.into_iter().chain(others).flatten().min();
             tokio::select! {
                 biased;
-                () = links.orders.closed() => return Ending::Stopped,
+                () = links.orders.closed() => {
+                    self.settle(links).await;
+                    return Ending::Stopped;
+                }
+                () = links.rollout.has_news.notified() => {}
                 () = links.reload.notified() => return Ending::Reload,
                 _ = self.feed.data.changed() => {}
                 () = sleep_until(deadline.unwrap_or(self.started)), if deadline.is_some() => {}
@@ -163,32 +188,38 @@ impl Delivery {
     }
 
     async fn round(&mut self, links: &Links<'_>) -> Result<Option<Ending>, String> {
+        links.rollout.change(|it| it.handle_timeout(Instant::now()));
+        self.promote(links).await;
         let live = self.feed.data.borrow_and_update().clone();
         self.log_outages(&live);
-        let data = self.with_copy(&live);
+        let mut data = self.with_copy(&live);
+        let uses_good = self.select(&mut data, links);
         (0..self.rendered.len()).try_for_each(|n| self.render(n, &data))?;
         if std::mem::take(&mut self.has_new_sources) {
-            self.feed.want(&mut self.rendered.iter().flat_map(|it| it.used.keys()));
+            // A change of the rejected keys ends their rejection.
+            let rejected = self.versions.newest.sources.iter().take_while(|_| uses_good);
+            self.feed.want(&mut self.rendered.iter().flat_map(|it| it.used.keys()).chain(rejected));
         }
         if self.copy.is_some() && self.sources().all(|it| live.answer(it).is_some()) {
             self.copy = None;
         }
-        self.progress.take_overdue(Instant::now()).iter().for_each(|it| Level::Warn.log(it));
-        links.unless_stopped(self.install()).await;
+        let now = Instant::now();
+        self.progress.take_overdue(now).iter().for_each(|it| Level::Warn.log(it));
+        self.held_at = (!self.admit(&data, now, links)).then_some(now);
+        if self.held_at.is_none() {
+            links.unless_stopped(self.install(now)).await;
+        }
         self.run_commands().await;
-        if !self.settings.replaces_process() {
+        if !self.falls_back(links) && !self.settings.replaces_process() {
             links.unless_stopped(self.launch(links)).await;
         }
-        let state = self.progress.state();
-        if let (State::Applied, Some(file), false) = (&state, &mut self.copy_file, self.uses_copy)
-            && self.rendered.iter().all(|it| it.deleted.is_empty())
-        {
-            file.store(&data).await.unwrap_or_else(|it| Level::Warn.log(it));
+        self.conclude(links);
+        self.settle(links).await;
+        if links.orders.is_closed() {
+            Ok(Some(Ending::Stopped))
+        } else {
+            self.ending(self.progress.state(), &data)
         }
-        if self.settings.report.is_some() {
-            self.report(&state, &data, links);
-        }
-        if links.orders.is_closed() { Ok(Some(Ending::Stopped)) } else { self.ending(state, &data) }
     }
 
     fn sources(&self) -> impl Iterator<Item = &Source> {
@@ -234,38 +265,40 @@ impl Delivery {
         if last.content.is_some() && last.used.iter().all(|it| data.answer(it.0) == it.1.as_ref()) {
             return Ok(());
         }
-        let (result, used) = match &output.form {
+        let (result, used, warnings) = match &output.form {
             Form::File(template, _) => {
                 let Rendering { result, used } = template.render(data, clock::wall());
-                let known = std::mem::replace(&mut last.deleted, template.deleted_keys());
-                for key in last.deleted.iter().filter(|it| !known.contains(it)) {
-                    Level::Warn.log(format!(
-                        "{}: {key} is deleted, and keeps its last value",
-                        output.name
-                    ));
-                }
-                (result.map(Content::File), used)
+                last.has_deleted = !template.deleted_keys().is_empty();
+                (result.map(Content::File), used, template.warnings())
             }
             Form::Variables(variables) => {
                 let Rendering { result, used } = variables.render(data);
-                (result.map(Content::Variables), used)
+                (result.map(Content::Variables), used, variables.warnings(data))
             }
         };
         let (name, before) = (&output.name, last.content.take());
+        for warning in warnings.iter().filter(|it| !last.warnings.contains(it)) {
+            Level::Warn.log(format!("{name}: {warning}"));
+        }
+        (last.warnings, last.error) = (warnings, None);
         self.has_new_sources |= !used.keys().eq(last.used.keys());
         last.used = used;
         let error = match result {
             Ok(content) => {
-                if before.as_ref() != Some(&content) {
+                if before.as_deref() != Some(&content) {
                     self.progress.on_content(n, Instant::now());
                 }
-                last.content = Some(content);
+                last.content = Some(content.into());
                 return Ok(());
             }
             Err(Hindrance::Error(error)) if output.is_error_fatal => {
                 return Err(format!("{name}: {error}"));
             }
-            Err(Hindrance::Error(error)) => error,
+            Err(Hindrance::Error(error)) => {
+                let is_forbidden = last.used.values().flatten().any(|it| it.hides_list);
+                last.error = (!is_forbidden).then(|| format!("{name}: {error}"));
+                error
+            }
             Err(Hindrance::Missing(sources)) => {
                 let refusal = |it| Some(format!("cannot read {it}: {}", data.refusal(it)?));
                 let Some(error) = sources.iter().find_map(refusal) else {
@@ -297,10 +330,10 @@ impl Delivery {
         }
     }
 
-    async fn install(&mut self) {
-        for n in self.progress.installs(Instant::now()) {
+    async fn install(&mut self, now: Instant) {
+        for n in self.progress.installs(now) {
             let output = &self.settings.outputs[n];
-            let result = match (&output.form, &self.rendered[n].content) {
+            let result = match (&output.form, self.rendered[n].content.as_deref()) {
                 (Form::File(_, destination), Some(Content::File(bytes)))
                     if self.settings.is_dry =>
                 {
@@ -321,6 +354,9 @@ impl Delivery {
                 Ok(false) => {}
                 Err(error) => self.log_failure(error),
             }
+            if let (Ok(_), Some(content)) = (&result, &self.rendered[n].content) {
+                self.installed.insert(output.name.clone(), Rc::clone(content));
+            }
             self.progress.on_installed(n, result, Instant::now());
         }
     }
@@ -337,9 +373,15 @@ impl Delivery {
         }
     }
 
-    /// The program, with the variables of the last rendering.
+    /// The program, with the variables that are installed.
     fn program(&self) -> Option<Program> {
-        match self.rendered.first().and_then(|it| it.content.as_ref()) {
+        match self
+            .settings
+            .outputs
+            .first()
+            .and_then(|it| self.installed.get(&it.name))
+            .map(Rc::as_ref)
+        {
             Some(Content::Variables(variables)) => self.settings.program(variables),
             Some(Content::File(_)) | None => self.settings.program(&Environment::new()),
         }
@@ -357,31 +399,16 @@ impl Delivery {
 
     /// Tells the supervisor what has to run. It compares that with what does.
     async fn order(&mut self, program: Program, has_changes: bool, links: &Links<'_>) {
-        if std::mem::replace(&mut self.has_program, true) && !program.splay.is_zero() {
+        if std::mem::replace(&mut self.has_program, true)
+            && !program.splay.is_zero()
+            && !self.versions.uses_good
+        {
             let pause = entropy::draw().unwrap_or_default() % program.splay.as_nanos();
             sleep(Duration::from_nanos(pause as u64)).await;
         }
         let (done, is_done) = oneshot::channel();
         _ = links.orders.send(Order::Run { program: program.into(), has_changes, done }).await;
         _ = is_done.await;
-    }
-
-    fn report(&mut self, state: &State, data: &Data, links: &Links<'_>) {
-        let is_own_key = |it: &&Source| it.place == Place::HOME && it.what.path().is_some();
-        let reads: BTreeSet<_> =
-            self.sources().filter(is_own_key).map(|it| it.what.clone()).collect();
-        let reads = Vec::from_iter(reads);
-        let part = data.0.get(&Place::HOME).cloned().unwrap_or_default();
-        let seen = part.version(&reads);
-        if *state == State::Applied && self.applied.1 != seen {
-            self.applied = (part.index, seen.clone());
-        }
-        let (index, version) = self.applied.clone();
-        let report = Report { index, version, state: state.clone(), seen, reads };
-        links.outbox.send_if_modified(|outbox| {
-            let old = outbox.replace((self.api.clone(), report.clone()));
-            old.is_none_or(|it| it.1 != report)
-        });
     }
 
     fn ending(&self, state: State, data: &Data) -> Result<Option<Ending>, String> {

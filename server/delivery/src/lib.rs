@@ -8,8 +8,10 @@
 //!              └──── sources in use ────┘                                    └──► copy, report
 //! ```
 //!
-//! `template`, `variables`, `progress`, `supervise` and `feed::plan` decide, and have no IO: time, files and the environment are
-//! their inputs. A rendering names the sources that it has used. The feed reads them, and the rendering is repeated,
+//! `template`, `variables`, `progress`, `rollout`, `supervise`, `verify` and `feed::plan` decide, and have no IO: time,
+//! files and the environment are their inputs.
+//!
+//! A rendering names the sources that it has used. The feed reads them, and the rendering is repeated,
 //! because one answer can name the next source.
 //!
 //! # Where to start reading
@@ -27,6 +29,7 @@ mod feed;
 #[doc(hidden)]
 pub mod fuzz;
 mod install;
+mod instances;
 mod log;
 mod naming;
 mod owed;
@@ -34,11 +37,15 @@ mod process;
 mod program;
 mod progress;
 pub mod report;
+mod rollout;
 mod settings;
+mod snapshot;
 mod source;
 mod supervise;
 mod template;
+mod turns;
 mod variables;
+pub mod verify;
 
 pub use process::{CONFIG_ERROR, run};
 pub use settings::{Connection, Kind, Settings, boolean};

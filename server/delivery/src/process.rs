@@ -15,9 +15,11 @@ use tribune_client::supervisor::signals::{STOPPING, Signals};
 use crate::deliver::{Delivery, Ending, Links};
 use crate::log::Level;
 use crate::program::{self, Order};
-use crate::report::Reporter;
+use crate::report::{Reporter, State};
+use crate::rollout::Rollout;
 use crate::settings::{Mode, Settings};
 use crate::supervise::Supervisor;
+use crate::turns::{SharedRollout, Turns};
 
 // The exit codes of consul-template.
 
@@ -66,25 +68,45 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
             None => pending().await,
         }
     };
-    let links = Links { orders: &orders, outbox: &outbox, reload: &reload };
+    let (address, policy) = (settings.report.clone(), settings.policy);
+    let delivery = Delivery::new(settings, api);
+    let id = address.as_ref().map(|it| it.id.clone()).unwrap_or_default();
+    let rollout = SharedRollout::new(Rollout::new(id, policy, delivery.good_version()));
+    let mut turns = address
+        .zip(policy.max_parallel)
+        .map(|it| Turns::new(&rollout, outbox.subscribe(), it.0, it.1));
+    let taking_turns = async {
+        match &mut turns {
+            Some(turns) => turns.run().await,
+            None => pending().await,
+        }
+    };
+    let links = Links { orders: &orders, outbox: &outbox, reload: &reload, rollout: &rollout };
     let mut delivering = pin!(async {
-        if let Some(code) = deliver(Delivery::new(settings, api), &links, load).await {
+        if let Some(code) = deliver(delivery, &links, load).await {
             _ = orders.send(Order::Exit(code)).await;
         }
         orders.closed().await;
     });
     let code = tokio::select! {
-        code = program::run(supervisor, &mut signals, inbox, &reload) => code,
+        biased;
+        code = program::run(supervisor, &mut signals, inbox, &reload, &rollout) => code,
         () = &mut delivering => unreachable!("the supervisor still takes orders"),
         never = reporting => match never {},
+        never = taking_turns => match never {},
     };
     // The commands of the installed files run to their end, unless a second signal arrives.
     tokio::select! {
         () = delivering => {}
         _ = signals.next_of(&STOPPING) => {}
     }
+    if let Some(turns) = turns {
+        turns.leave().await;
+    }
     if let Some(reporter) = reporter {
-        reporter.leave().await;
+        let has_failed = matches!(rollout.machine.borrow().rejected(), Some((_, State::Failed(_))));
+        let failure = outbox.borrow().clone().filter(|_| has_failed);
+        reporter.leave(failure).await;
     }
     Ok(code)
 }

@@ -13,6 +13,7 @@ use tribune_client::supervisor::{ProcessGroup, Signal};
 use crate::log::Level;
 use crate::process::{INTERRUPTED, RUN_ERROR};
 use crate::supervise::{Action, Program, Supervisor};
+use crate::turns::SharedRollout;
 
 #[derive(Debug)]
 pub(crate) enum Order {
@@ -28,13 +29,17 @@ pub(crate) async fn run(
     signals: &mut Signals,
     mut orders: mpsc::Receiver<Order>,
     reload: &Notify,
+    rollout: &SharedRollout,
 ) -> u8 {
     let (mut group, mut unanswered, mut loaded_at) = (None, None, None);
     loop {
         let action = tokio::select! {
             biased;
             signal = signals.next() => supervisor.on_signal(signal),
-            code = end(&mut group, supervisor.is_steady()) => supervisor.on_end(code),
+            code = end(&mut group, supervisor.is_steady(), rollout) => match code {
+                Some(code) => supervisor.on_end(code),
+                None => supervisor.on_fall_back(),
+            },
             Some(order) = orders.recv(), if supervisor.is_steady() => match order {
                 Order::Run { program, has_changes, done } => {
                     unanswered = Some(done);
@@ -69,12 +74,18 @@ pub(crate) async fn run(
         }
         if let Some(done) = unanswered.take_if(|_| supervisor.is_steady()) {
             _ = done.send(());
+            // The delivery has to learn of the start before the end.
+            tokio::task::yield_now().await;
         }
     }
 }
 
-/// Waits for the end of the program, removes it, and returns its exit code. Cancel safe.
-async fn end(running: &mut Option<ProcessGroup>, is_unasked: bool) -> u8 {
+/// Waits for the end of the program, removes it, and returns its exit code. `None`: it falls back. Cancel safe.
+async fn end(
+    running: &mut Option<ProcessGroup>,
+    is_unasked: bool,
+    rollout: &SharedRollout,
+) -> Option<u8> {
     let Some(group) = running else { return pending().await };
     let status = group.wait().await.expect("only the group waits for its leader");
     if group.was_killed() {
@@ -85,7 +96,12 @@ async fn end(running: &mut Option<ProcessGroup>, is_unasked: bool) -> u8 {
         Level::Warn.log(format!("the program has ended: {}", ending(status)));
     }
     *running = None;
-    if is_interrupted { INTERRUPTED } else { exit_code(status) }
+    if is_interrupted {
+        return Some(INTERRUPTED);
+    }
+    let error = (!status.success()).then(|| format!("the program has ended: {}", ending(status)));
+    let falls_back = is_unasked && rollout.tell(|it| it.on_exit(error.as_deref(), Instant::now()));
+    (!falls_back).then(|| exit_code(status))
 }
 
 /// How long a program gets no signal while it loads its files. `HAProxy` would drop it, also the one to stop.

@@ -25,11 +25,11 @@ pub(crate) struct Wait {
 pub enum State {
     /// All is delivered.
     Applied,
-    /// A change waits for its time.
+    /// A change waits for its time or its turn, or is not yet known to be good.
     Pending,
     /// Something does not exist, or is not yet read.
     Waiting(String),
-    /// A rendering, a check or a command has failed.
+    /// A rendering, a check, a command or the program has failed.
     Failed(String),
 }
 
@@ -164,6 +164,22 @@ impl Progress {
         }
     }
 
+    /// Ends all waits, and lets the program start again.
+    pub(crate) fn hurry(&mut self, now: Instant) {
+        self.news = self.news.max(Some(false));
+        for output in &mut self.outputs {
+            if let Phase::Due(attempt) = &mut output.phase {
+                attempt.at = now;
+            }
+        }
+    }
+
+    /// Whether each output is current, or is to be installed now.
+    pub(crate) fn is_complete(&self, now: Instant) -> bool {
+        let current = self.outputs.iter().filter(|it| matches!(it.phase, Phase::Current));
+        current.count() + self.installs(now).len() == self.outputs.len()
+    }
+
     /// The outputs to install now.
     pub(crate) fn installs(&self, now: Instant) -> Vec<usize> {
         self.install_times().filter(|it| it.1 <= now).map(|it| it.0).collect()
@@ -212,13 +228,14 @@ impl Progress {
         overdue.collect()
     }
 
-    /// When there is something to do without new data.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    /// When there is something to do without new data. `held_at`: the installs that were due then may not happen.
+    pub(crate) fn deadline(&self, held_at: Option<Instant>) -> Option<Instant> {
         let naming = self.outputs.iter().filter_map(|it| {
             let Phase::Missing { since, is_named: false, .. } = it.phase else { return None };
             Some(since + PATIENCE)
         });
-        self.install_times().chain(self.command_times()).map(|it| it.1).chain(naming).min()
+        let installs = self.install_times().filter(|it| held_at < Some(it.1));
+        installs.chain(self.command_times()).map(|it| it.1).chain(naming).min()
     }
 
     pub(crate) fn state(&self) -> State {
@@ -269,7 +286,7 @@ mod tests {
         (0..2).for_each(|n| progress.on_content(n, now));
         assert_eq!(progress.installs(now), [0, 1], "the first content does not wait");
         (0..2).for_each(|n| progress.on_installed(n, Ok(false), now));
-        assert_eq!((progress.state(), progress.deadline()), (State::Applied, None));
+        assert_eq!((progress.state(), progress.deadline(None)), (State::Applied, None));
         progress
     }
 
@@ -280,7 +297,7 @@ mod tests {
         for (second, due) in [(0, 2), (1, 3), (2, 4), (3, 5), (4, 5)] {
             progress.on_missing(0, "a new service".into(), true, start + second * SECOND);
             progress.on_content(0, start + second * SECOND);
-            assert_eq!(progress.deadline(), Some(start + due * SECOND));
+            assert_eq!(progress.deadline(None), Some(start + due * SECOND));
         }
     }
 
@@ -297,7 +314,7 @@ mod tests {
         assert_eq!((progress.commands(now), progress.take_changes()), (vec![], None));
         assert_eq!(progress.take_overdue(now + SECOND), [""; 0]);
         assert_eq!(progress.take_overdue(now + 2 * SECOND), ["b"]);
-        assert_eq!((progress.state(), progress.deadline()), (State::Waiting("b".into()), None));
+        assert_eq!((progress.state(), progress.deadline(None)), (State::Waiting("b".into()), None));
         progress.on_content(1, now);
         progress.on_installed(1, Ok(true), now);
         assert_eq!((progress.commands(now), progress.take_changes()), (vec![0], Some(true)));
@@ -310,7 +327,7 @@ mod tests {
         progress.on_content(0, now);
         for pause in [1, 2, 4] {
             progress.on_installed(0, Err("check".into()), now);
-            assert_eq!(progress.deadline(), Some(now + pause * SECOND));
+            assert_eq!(progress.deadline(None), Some(now + pause * SECOND));
         }
         assert_eq!(progress.state(), State::Failed("check".into()));
         progress.on_installed(0, Ok(true), now);

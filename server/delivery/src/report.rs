@@ -1,25 +1,21 @@
 //! Who runs which version: each instance holds a key with its report, and a session deletes that key.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tribune_client::hidden::Listed;
+use tribune_api::delivery::reports_of;
 use tribune_client::retry::Retry;
 use tribune_client::session::{self, Session};
-use tribune_client::{ApiClient, Reply, kv};
+use tribune_client::{ApiClient, Reply};
 
-use crate::data::{Answer, Part};
 pub use crate::feed::read::Failure;
-use crate::feed::read::Reader;
+pub use crate::instances::{Instance, Reports, instances, resume};
 use crate::log::Level;
 pub use crate::progress::State;
-use crate::source::{What, reports_of};
+use crate::source::What;
 
 /// What an instance says about itself.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -36,54 +32,6 @@ pub struct Report {
     pub(crate) seen: String,
     /// The keys and prefixes that it reads in its own datacenter.
     pub(crate) reads: Vec<What>,
-}
-
-/// A report, compared with the keys of this moment.
-#[derive(Clone, Debug)]
-pub struct Instance {
-    /// The id that the instance has chosen.
-    pub id: String,
-    /// Its report.
-    pub report: Report,
-    /// Whether the state of the report is about the current keys.
-    pub is_current: bool,
-}
-
-/// Reads the reports of an application.
-///
-/// # Errors
-///
-/// The reports or their keys cannot be read.
-pub async fn instances(api: &ApiClient, name: &str) -> Result<Vec<Instance>, Failure> {
-    let folder = reports_of(name);
-    let reply =
-        api.request(&Method::GET, &kv::path(&folder), &[("recurse", "")], Bytes::new()).await?;
-    api.refuse_hidden(&reply, Listed::Keys(&folder)).await?;
-    let pairs = reply.pairs()?;
-    let (mut reader, mut versions) = (Reader::new(api.clone()), BTreeMap::new());
-    let mut instances = Vec::new();
-    for pair in pairs.iter().filter(|it| it.session.is_some()) {
-        let report: Report = serde_json::from_slice(&pair.value())
-            .map_err(|it| Failure::Refusal(format!("{} is not a report: {it}", pair.key)))?;
-        if !versions.contains_key(&report.reads) {
-            versions.insert(report.reads.clone(), version(&mut reader, &report.reads).await?);
-        }
-        let id = pair.key.strip_prefix(&folder).unwrap_or(&pair.key).to_owned();
-        instances.push(Instance { id, is_current: versions[&report.reads] == report.seen, report });
-    }
-    Ok(instances)
-}
-
-async fn version(reader: &mut Reader, keys: &[What]) -> Result<String, Failure> {
-    let keys: Vec<_> = keys.iter().filter(|it| it.path().is_some()).cloned().collect();
-    let mut part = Part::default();
-    for (what, answer) in reader.keys(&keys).await.map_err(Failure::Outage)?.1 {
-        let path = what.path().unwrap_or_default();
-        let answer = answer.and_then(|it| Answer::new(&what, &it));
-        let answer = answer.map_err(|it| Failure::Refusal(format!("{path:?}: {it}")))?;
-        part.answers.insert(what, answer);
-    }
-    Ok(part.version(&keys))
 }
 
 /// Where an instance reports.
@@ -165,13 +113,31 @@ impl Reporter {
         if is_held { Ok(()) } else { Err("another instance has this id".to_owned()) }
     }
 
-    /// Removes the report, unless the cluster is down.
-    pub(crate) async fn leave(self) {
+    /// Writes a report that outlasts the session.
+    async fn leave_behind(&mut self, api: &ApiClient, report: &Report) -> Result<(), String> {
+        self.write(api.clone(), report).await?;
+        let query =
+            [("release", self.session.as_ref().map_or("", |it| &it.id)), ("ttl", FAILURE_TTL)];
+        let reply = api.put_key(&self.key, &query, serde_json::json!(report).to_string()).await;
+        reply.map(drop).map_err(|it| it.to_string())
+    }
+
+    /// Removes the report, unless the cluster is down. That of a `failure` stays for a while.
+    pub(crate) async fn leave(mut self, failure: Outbox) {
+        if let Some((api, report)) = failure {
+            let written = timeout(TTL, self.leave_behind(&api, &report)).await;
+            if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
+                Level::Warn.log(format!("cannot report the failure to {}: {error}", self.key));
+            }
+        }
         if let Some(session) = self.session {
             _ = timeout(Duration::from_secs(1), session.destroy()).await;
         }
     }
 }
 
-/// How long the report of a killed instance stays.
-const TTL: Duration = Duration::from_secs(15);
+/// How long the report of a killed instance stays, and its turn.
+pub(crate) const TTL: Duration = Duration::from_secs(15);
+
+/// How long the report stays of an instance that has ended with a failure.
+const FAILURE_TTL: &str = "15m";

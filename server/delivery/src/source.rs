@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tribune_api::delivery;
 use tribune_client::kv::cleaned;
 
 /// Something that is read as a whole.
@@ -85,29 +86,11 @@ impl What {
         if let Self::Key(path) | Self::Prefix(path) = self { Some(path) } else { None }
     }
 
-    /// Whether the answer would contain this key. No prefix contains reports, or each would cause the next one.
+    /// Whether the answer would contain this key.
     pub(crate) fn covers(&self, key: &str) -> bool {
         let Self::Prefix(prefix) = self else { return self.path() == Some(key) };
-        key.starts_with(prefix) && !is_report(key) && self.neighbour(key).is_none()
+        delivery::covers(prefix, key)
     }
-
-    /// The folder of a key, if the prefix is only the beginning of its name: `shop/northwest` for `shop/north`.
-    pub(crate) fn neighbour<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let Self::Prefix(prefix) = self else { return None };
-        let rest = key.strip_prefix(prefix)?.find('/')?;
-        (rest != 0 && !prefix.is_empty() && !prefix.ends_with('/'))
-            .then(|| &key[..prefix.len() + rest])
-    }
-}
-
-/// The folder with the reports of the instances of an application.
-pub(crate) fn reports_of(name: &str) -> String {
-    format!("delivery/{name}/instances/")
-}
-
-fn is_report(key: &str) -> bool {
-    let below_name = key.strip_prefix("delivery/").and_then(|it| it.split_once('/'));
-    below_name.is_some_and(|it| it.1.starts_with("instances/"))
 }
 
 impl fmt::Display for Source {

@@ -134,6 +134,12 @@ impl Supervisor {
         }
     }
 
+    /// The program has ended by itself, and the next order starts it again.
+    pub(crate) fn on_fall_back(&mut self) -> Option<Action> {
+        self.running = None;
+        None
+    }
+
     /// Returns the action if no program runs. Otherwise it has to wait, and the first exit wins.
     fn after_stop(&mut self, action: Action) -> Option<Action> {
         let Some(program) = &self.running else {

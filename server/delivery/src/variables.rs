@@ -99,6 +99,19 @@ impl Variables {
         Rendering { result, used }
     }
 
+    /// Names the prefixes without keys, which may be misspelt.
+    pub(crate) fn warnings(&self, data: &Data) -> Vec<String> {
+        let empty = self
+            .prefixes
+            .iter()
+            .filter(|it| data.answer(&it.source).is_some_and(|it| items(&it.value).is_empty()));
+        empty
+            .map(|it| {
+                format!("there are no keys under {:?}", it.source.what.path().unwrap_or_default())
+            })
+            .collect()
+    }
+
     fn all(&self, data: &Data) -> Result<Environment, String> {
         let mut all = Environment::new();
         for Prefix { source, lead, format } in &self.prefixes {

@@ -402,8 +402,9 @@ impl Rows {
     fn neighbour(&self, what: &What) -> Option<(String, String)> {
         let What::Prefix(prefix) = what else { return None };
         let keys = self.by_key.range(prefix.clone()..).map(|it| it.0);
-        let folder =
-            keys.take_while(|it| it.starts_with(prefix)).find_map(|it| what.neighbour(it))?;
+        let folder = keys
+            .take_while(|it| it.starts_with(prefix))
+            .find_map(|it| tribune_api::delivery::neighbour(prefix, it))?;
         Some((prefix.clone(), folder.to_owned()))
     }
 

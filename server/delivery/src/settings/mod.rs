@@ -5,6 +5,7 @@ mod connection;
 mod exec;
 mod output;
 mod pattern;
+mod policy;
 mod spelling;
 mod variables;
 
@@ -25,6 +26,7 @@ use crate::feed;
 use crate::log::Level;
 use crate::progress::Wait;
 use crate::report::Address;
+use crate::rollout::Policy;
 use crate::supervise::{OwnSignals, Program};
 use crate::template::Environment;
 pub use block::boolean;
@@ -76,6 +78,7 @@ pub struct Settings {
     pub(crate) timeout: Option<Duration>,
     pub(crate) cache_dir: Option<PathBuf>,
     pub(crate) report: Option<Address>,
+    pub(crate) policy: Policy,
     pub(crate) pid_file: Option<PathBuf>,
     pub(crate) signals: OwnSignals,
     level: Level,
@@ -132,6 +135,7 @@ impl Settings {
             timeout: top.duration("timeout")?.filter(|it| !it.is_zero()),
             cache_dir: top.text("cache_dir")?.map(PathBuf::from),
             report: report(&mut top, mode)?,
+            policy: Policy::default(),
             pid_file: top.text("pid_file")?.map(PathBuf::from),
             signals: OwnSignals {
                 reload: top.signal("reload_signal")?.unwrap_or(Some(Signal::HUP)),
@@ -145,6 +149,7 @@ impl Settings {
             Kind::Files => settings.read_templates(&mut top, wait)?,
             Kind::Variables => settings.read_variables(&mut top, wait)?,
         }
+        settings.policy = policy::read(&mut top, &settings)?;
         top.finish(WITHOUT_EFFECT, &mut settings.notes)?;
         Ok(settings)
     }

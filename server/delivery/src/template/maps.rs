@@ -7,7 +7,7 @@ use gotmpl::Value;
 
 use super::member::DEPTH_MAX;
 use super::value::{Map, list};
-use super::{Outcome, STEPS_MAX, describe, number};
+use super::{Outcome, STEPS_MAX, number};
 
 /// The maps that a rendering has changed.
 #[derive(Debug, Default)]
@@ -49,9 +49,7 @@ impl Maps {
         let value = self.current(value.clone());
         // An empty list or map keeps its address, which tells whether it is nil.
         match (&value, value.is_truthy()) {
-            (Value::Function(rows), _) => {
-                rows(&[]).map_err(describe).and(Err(number::ONE_RANGE.into()))
-            }
+            (Value::Function(_), _) => number::as_list(&value),
             (Value::List(items), true) => {
                 items.iter().map(inner).collect::<Result<Vec<_>, _>>().map(list)
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gotmpl::Value;
 
 use super::maps::address;
-use super::number::{ONE_RANGE, integer};
+use super::number::integer;
 use super::rows::{self, items};
 use super::value::{
     Map, NIL_MAP, from_bytes, is_record, key, list, nil_list, numbered, record, string, to_bytes,
@@ -88,7 +88,6 @@ pub(super) fn index(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
 pub(super) fn len(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let len = match args {
         [Value::String(text)] => Some(to_bytes(text).len()),
-        [Value::Function(_)] => return Err(ONE_RANGE.into()),
         [_] => collection(run, name, args)?.len(),
         _ => None,
     };

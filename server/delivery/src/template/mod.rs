@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use gotmpl::parse::Parser;
@@ -59,6 +60,9 @@ pub(crate) struct Template {
     /// The library's functions can reach no other state.
     run: Arc<Mutex<Run>>,
     options: Arc<Options>,
+    /// Whether it can read services or nodes.
+    pub(crate) reads_catalog: bool,
+    reuses_loop: Arc<AtomicBool>,
 }
 
 /// The result of a rendering, and its reasons.
@@ -92,6 +96,8 @@ struct Run {
     names: names::Names,
     /// The only part that outlasts the rendering.
     keys: BTreeMap<Source, lookup::LastKey>,
+    /// Whether the result of `loop` has served as more than one `range`.
+    reuses_loop: Arc<AtomicBool>,
     line: i64,
     steps: u32,
     depth: u32,
@@ -169,6 +175,10 @@ impl Template {
         let mut rewriter = Rewriter::default();
         trees.iter_mut().for_each(|it| rewriter.list(&mut it.1));
         rewriter.calls.sort();
+        let reads_catalog = rewriter
+            .calls
+            .iter()
+            .any(|it| ["service", "services", "node", "nodes"].contains(&it.1.as_str()));
         for (line, name) in rewriter.calls {
             if !names().any(|it| it == name) {
                 return Err(format!("line {line}: Tribune has no function {name:?}"));
@@ -183,13 +193,20 @@ impl Template {
                 .into_iter()
                 .fold(engine(own, &run), |it, (name, tree)| it.add_parse_tree(&name, tree))
         });
-        Ok(Self { engine, run, options: options.into() })
+        Ok(Self {
+            engine,
+            run,
+            options: options.into(),
+            reads_catalog,
+            reuses_loop: Arc::default(),
+        })
     }
 
     pub(crate) fn render(&self, data: &Data, now: WallTime) -> Rendering<Vec<u8>> {
         let (data, options) = (data.clone(), Arc::clone(&self.options));
         let keys = std::mem::take(&mut lock(&self.run).keys);
-        *lock(&self.run) = Run { data, keys, now: now.0, options, ..Run::default() };
+        let reuses_loop = Arc::clone(&self.reuses_loop);
+        *lock(&self.run) = Run { data, keys, now: now.0, options, reuses_loop, ..Run::default() };
         let mut out = Text::default();
         let ended = self.engine.execute_template_fmt(&mut out, MAIN, &Value::Nil);
         let Run { used, mut missing, mut keys, line, .. } = std::mem::take(&mut *lock(&self.run));
@@ -209,6 +226,17 @@ impl Template {
     /// Takes over the last values of the keys that `earlier` has read.
     pub(crate) fn inherit(&self, earlier: &Self) {
         lock(&self.run).keys = std::mem::take(&mut lock(&earlier.run).keys);
+    }
+
+    /// What the log should say about the last rendering.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let deleted = self
+            .deleted_keys()
+            .into_iter()
+            .map(|it| format!("{it} is deleted, and keeps its last value"));
+        let reuse =
+            "the result of loop is used as a list. In consul-template, it serves only one range";
+        deleted.chain(self.reuses_loop.load(Ordering::Relaxed).then(|| reuse.to_owned())).collect()
     }
 
     /// The deleted keys whose last values are in use.
@@ -261,6 +289,8 @@ impl Run {
             let copies = args.iter().map(|it| self.maps.printable(it, 0, &mut 0));
             let copies = copies.collect::<Result<Vec<_>, _>>()?;
             function(self, name, &copies)?
+        } else if args.iter().any(|it| matches!(it, Value::Function(_))) && !ADDED.contains(&name) {
+            function(self, name, &args.iter().map(number::as_list).collect::<Result<Vec<_>, _>>()?)?
         } else {
             function(self, name, args)?
         };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gotmpl::Value;
 
 use super::value::list;
-use super::{Outcome, Run, failure, texts, unfit};
+use super::{Outcome, Run, describe, texts, unfit};
 
 /// An empty text is zero or false.
 pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -79,15 +79,22 @@ pub(super) fn count(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     if COUNT_MAX < range.end.saturating_sub(range.start) {
         return Err(format!("more than {COUNT_MAX} numbers"));
     }
-    let is_used = AtomicBool::new(false);
-    Ok(Value::Function(Arc::new(move |_| {
-        if is_used.swap(true, Ordering::Relaxed) {
-            return Err(failure(ONE_RANGE));
-        }
+    let (is_used, is_reused) = (AtomicBool::new(false), Arc::clone(&run.reuses_loop));
+    // A `range` passes no arguments.
+    Ok(Value::Function(Arc::new(move |args| {
+        is_reused
+            .fetch_or(is_used.swap(true, Ordering::Relaxed) || !args.is_empty(), Ordering::Relaxed);
         Ok(list(range.clone().map(Value::Int)))
     })))
 }
 
-pub(super) const ONE_RANGE: &str = "the result of loop is no list, and serves only one range";
+/// Turns the result of `loop` into a list, and leaves other values alone.
+pub(super) fn as_list(value: &Value) -> Outcome {
+    if let Value::Function(rows) = value {
+        rows(&[Value::Nil]).map_err(describe)
+    } else {
+        Ok(value.clone())
+    }
+}
 
 const COUNT_MAX: i64 = 1_000_000;

@@ -104,8 +104,6 @@ fn an_error_names_its_line_and_its_cause() {
         ("{{ define `a` }}{{ template `a` }}{{ end }}{{ template `a` }}", "more than 50 deep"),
         ("{{ $a := `a` }}{{ range 99 }}{{ $a = print $a $a }}{{ end }}", "longer than 64 MiB"),
         ("{{ indent 999999999999 `a` }}", "longer than 64 MiB"),
-        ("{{ len (loop 3) }}", "only one range"),
-        ("{{ $a := loop 3 }}{{ range $a }}{{ end }}{{ range $a }}{{ end }}", "only one range"),
         (
             "{{ $a := parseJSON `{}` }}{{ scratch.Set `a` $a }}{{ scratch.MapSet `a` `b` $a }}{{ $a }}",
             "contains itself",
@@ -129,4 +127,21 @@ fn options_change_the_delimiters_and_make_a_missing_entry_an_error() {
     assert_eq!(render("{{ <% key `a` %> }}", options.clone()).unwrap(), "{{ 1 }}");
     let error = render("<% (parseJSON `{}`).a %>", options).unwrap_err();
     assert_eq!(error, "line 1: the map has no key \"a\"");
+}
+
+#[test]
+fn the_result_of_loop_serves_as_a_list_with_a_warning() {
+    for (text, want, warnings) in [
+        ("{{ range loop 2 }}{{ . }}{{ end }}", "01", 0),
+        (
+            "{{ $a := loop 2 }}{{ range $a }}{{ . }}{{ end }}{{ range $a }}{{ . }}{{ end }}",
+            "0101",
+            1,
+        ),
+        ("{{ len (loop 3) }} {{ index (loop 4 6) 1 }} {{ loop 2 }}", "3 5 [0 1]", 1),
+    ] {
+        let template = Template::parse(text, Options::default()).unwrap();
+        assert_eq!(template.render(&sample(), WallTime(0)).result, Ok(want.into()));
+        assert_eq!(template.warnings().len(), warnings);
+    }
 }

@@ -1,6 +1,7 @@
 //! `tribune template`, `tribune env` and `tribune delivery`. The crate `tribune-delivery` does their work.
 
 mod flags;
+mod resume;
 mod status;
 
 use std::process::ExitCode;
@@ -39,6 +40,7 @@ pub(crate) struct Env {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Delivery {
+    Resume(resume::Resume),
     Status(status::Status),
 }
 
@@ -88,8 +90,10 @@ fn needs_shell(words: &[String]) -> bool {
 
 impl Delivery {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let Self::Status(command) = self;
-        command.run(terminal)
+        match self {
+            Self::Resume(command) => command.run(terminal),
+            Self::Status(command) => command.run(terminal),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tribune_base::duration;
 use tribune_client::blocking::block_on;
-use tribune_delivery::report::{self, Instance, State};
+use tribune_delivery::report::{self, Instance, Reports, State};
 
 use crate::cli::client::Client;
 use crate::cli::table;
@@ -38,34 +38,39 @@ impl Status {
         }
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let start = Instant::now();
+        let (start, mut reports, mut is_whole) =
+            (Instant::now(), Reports::new(&client.api, &self.name), true);
         loop {
             let is_last = !self.wait || self.timeout <= start.elapsed();
-            match block_on(&client.runtime, report::instances(&client.api, &self.name)) {
-                Ok(all) if is_last || self.verdict(&all).is_some() => {
+            let read = block_on(&client.runtime, reports.update(is_whole || is_last));
+            let all: Vec<_> = reports.all().collect();
+            is_whole = match read.map(|()| self.verdict(&all).is_some()) {
+                Ok(has_verdict) if is_last || has_verdict && is_whole => {
                     return self.show(&all, terminal);
                 }
+                Ok(has_verdict) => has_verdict,
                 Err(error) if is_last || matches!(error, report::Failure::Refusal(_)) => {
                     return Err(format!("Error reading the reports: {error}").into());
                 }
-                Ok(_) | Err(_) => std::thread::sleep(
-                    Duration::from_millis(200).max(client.api.retry_after().min(self.timeout)),
-                ),
-            }
+                Err(_) => true,
+            };
+            std::thread::sleep(
+                Duration::from_millis(200).max(client.api.retry_after().min(self.timeout)),
+            );
         }
     }
 
     /// `None` while waiting can change it.
-    fn verdict(&self, all: &[Instance]) -> Option<Result<(), String>> {
-        if let Some(failed) = all.iter().find(|it| state(it).0 == "failed") {
+    fn verdict(&self, all: &[&Instance]) -> Option<Result<(), String>> {
+        if let Some(failed) = all.iter().find(|it| it.failure().is_some()) {
             return Some(Err(format!("{} has failed with the current keys", failed.id)));
         }
-        let is_done = self.instances <= all.len() && all.iter().all(|it| state(it).0 == "applied");
+        let is_done = self.instances <= all.len() && all.iter().all(|it| it.has_applied());
         is_done.then_some(Ok(()))
     }
 
-    fn show(&self, all: &[Instance], terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let row = |it: &Instance| {
+    fn show(&self, all: &[&Instance], terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let row = |it: &&Instance| {
             let ((state, reason), index) = (state(it), it.report.index.to_string());
             [&it.id, state, &index, &it.report.version, reason].map(str::to_owned).to_vec()
         };
@@ -75,7 +80,7 @@ impl Status {
             return Ok(());
         }
         let (done, wanted) =
-            (all.iter().filter(|it| state(it).0 == "applied"), self.instances.max(all.len()));
+            (all.iter().filter(|it| it.has_applied()), self.instances.max(all.len()));
         let late =
             || Err(format!("The time is up: {} of {wanted} have the current keys", done.count()));
         self.verdict(all).unwrap_or_else(late).map_err(|it| Failure { code: 2, ..it.into() })

@@ -57,10 +57,10 @@ fn the_copy_is_set_aside_when_all_keys_vanish() {
     agent.call("DELETE", "/v1/kv/app/n", b"");
     let (code, log) = place.run(line, &[]);
     assert!(code == Some(0) && log.contains(".json.bak"), "{log}");
-    for key in ["other", "app/new"] {
-        agent.put(&format!("/v1/kv/{key}"), "2");
-        assert_eq!(place.run(line, &[]), (Some(0), String::new()));
-    }
+    agent.put("/v1/kv/other", "2");
+    assert_eq!(place.spawn(line, &[]).ends(0, "there are no keys").lines().count(), 1);
+    agent.put("/v1/kv/app/new", "2");
+    assert_eq!(place.run(line, &[]), (Some(0), String::new()));
     assert_eq!(fs::read(&aside).unwrap(), good);
     assert_eq!(aside.metadata().unwrap().mode() & 0o777, 0o600);
 }
@@ -71,6 +71,7 @@ fn a_damaged_copy_is_named_and_replaced() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);
     let line = "env -once -cache-dir=cache -prefix=app/ true";
+    agent.put("/v1/kv/app/n", "1");
     assert_eq!(place.run(line, &[]), (Some(0), String::new()));
     let copy = fs::read_dir(place.dir.join("cache")).unwrap().next().unwrap().unwrap();
     fs::write(copy.path(), "{").unwrap();

@@ -1,0 +1,174 @@
+//! Reads the reports of an application, and compares them with the keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_api::delivery::reports_of;
+use tribune_client::kv::Pair;
+use tribune_client::rows::{Rows, Update};
+use tribune_client::{ApiClient, RequestError};
+
+use crate::data::{Answer, Part};
+use crate::feed::read::{Failure, Reader};
+use crate::progress::State;
+use crate::report::Report;
+use crate::source::What;
+use crate::turns::failures_key;
+
+/// A report, compared with the keys of this moment.
+#[derive(Clone, Debug)]
+pub struct Instance {
+    /// The id that the instance has chosen.
+    pub id: String,
+    /// Its report.
+    pub report: Report,
+    /// Whether the state of the report is about the current keys.
+    pub is_current: bool,
+}
+
+/// Follows the reports of an application. After the first reading, it transfers only those that have changed.
+pub struct Reports {
+    folder: String,
+    rows: Rows,
+    reader: Reader,
+    by_id: BTreeMap<String, Instance>,
+    /// The instances that no longer run.
+    ended: BTreeSet<String>,
+    /// The version of each list of sources, as of the last report about it.
+    versions: BTreeMap<Vec<What>, String>,
+}
+
+/// Reads the reports of an application.
+///
+/// # Errors
+///
+/// The reports or their keys cannot be read.
+pub async fn instances(api: &ApiClient, name: &str) -> Result<Vec<Instance>, Failure> {
+    let mut reports = Reports::new(api, name);
+    reports.update(true).await?;
+    Ok(reports.all().cloned().collect())
+}
+
+/// Removes the failures that halt the rollout of an application, and the reports of its ended instances. Returns whether
+/// there were any.
+///
+/// # Errors
+///
+/// These keys cannot be read or deleted.
+pub async fn resume(api: &ApiClient, name: &str) -> Result<bool, RequestError> {
+    let failures = api.read_key(&failures_key(name)).await?;
+    let reports = api.read_keys(&reports_of(name), &[("recurse", "")]).await?.1;
+    let mut has_any = false;
+    for pair in reports.into_iter().filter(|it| it.session.is_none()).chain(failures) {
+        has_any |= api.delete_key(&pair.key, &[("cas", &pair.modify_index.to_string())]).await?;
+    }
+    Ok(has_any)
+}
+
+impl Instance {
+    /// Why it has failed with the current keys.
+    pub fn failure(&self) -> Option<&str> {
+        if let (State::Failed(why), true) = (&self.report.state, self.is_current) {
+            Some(why)
+        } else {
+            None
+        }
+    }
+
+    /// Whether it runs well on the current keys.
+    pub fn has_applied(&self) -> bool {
+        self.is_current && self.report.state == State::Applied
+    }
+
+    /// Whether it reads one of these keys.
+    pub fn reads_any(&self, keys: &BTreeSet<String>) -> bool {
+        self.report.reads.iter().any(|what| {
+            let path = what.path().unwrap_or_default();
+            keys.range(path.to_owned()..)
+                .take_while(|it| it.starts_with(path))
+                .any(|it| what.covers(it))
+        })
+    }
+}
+
+impl Reports {
+    /// Does not read yet.
+    pub fn new(api: &ApiClient, application: &str) -> Self {
+        let (folder, (by_id, ended, versions)) = (reports_of(application), Default::default());
+        Self {
+            rows: Rows::keys(api, &folder),
+            reader: Reader::new(api.clone()),
+            folder,
+            by_id,
+            ended,
+            versions,
+        }
+    }
+
+    /// Reads the reports that have changed. Only `is_whole` also notices keys about which no instance has reported, so
+    /// use it before a verdict, and after an error or a cancellation.
+    ///
+    /// # Errors
+    ///
+    /// The reports or their keys cannot be read.
+    pub async fn update(&mut self, is_whole: bool) -> Result<(), Failure> {
+        let Update::<Pair> { is_whole, changes } = self.rows.next(is_whole).await?;
+        if is_whole {
+            (self.by_id, self.ended, self.versions) = Default::default();
+        }
+        let mut outdated = BTreeSet::new();
+        for (pair, exists) in changes {
+            let id = pair.key.strip_prefix(&self.folder).unwrap_or(&pair.key).to_owned();
+            self.by_id.remove(&id);
+            self.ended.remove(&id);
+            let report: Report = match serde_json::from_slice(&pair.value()) {
+                Ok(report) if exists => report,
+                Err(error) if exists && pair.session.is_some() => {
+                    return Err(Failure::Refusal(format!("{} is not a report: {error}", pair.key)));
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            let is_current = self.versions.get(&report.reads) == Some(&report.seen);
+            outdated.extend((!is_current).then(|| report.reads.clone()));
+            self.ended.extend(pair.session.is_none().then(|| id.clone()));
+            self.by_id.insert(id.clone(), Instance { id, report, is_current });
+        }
+        for reads in &outdated {
+            let version = self.version(reads).await?;
+            self.versions.insert(reads.clone(), version);
+        }
+        for it in self.by_id.values_mut().take_while(|_| !outdated.is_empty()) {
+            it.is_current = self.versions.get(&it.report.reads) == Some(&it.report.seen);
+        }
+        Ok(())
+    }
+
+    /// The instances that run, and those that have ended with a failure of the current keys. A failed first start no
+    /// longer counts once another instance runs well on the same keys.
+    pub fn all(&self) -> impl Iterator<Item = &Instance> {
+        let good: BTreeSet<_> =
+            self.by_id.values().filter(|it| it.has_applied()).map(|it| &it.report.seen).collect();
+        let is_disproved = move |it: &Report| {
+            (it.version.is_empty() || it.version == it.seen) && good.contains(&it.seen)
+        };
+        self.by_id
+            .values()
+            .filter(move |it| self.runs(it) || it.failure().is_some() && !is_disproved(&it.report))
+    }
+
+    /// Whether the process of an instance still exists.
+    pub fn runs(&self, instance: &Instance) -> bool {
+        !self.ended.contains(&instance.id)
+    }
+
+    async fn version(&mut self, keys: &[What]) -> Result<String, Failure> {
+        let keys: Vec<_> = keys.iter().filter(|it| it.path().is_some()).cloned().collect();
+        let mut part = Part::default();
+        for (what, answer) in self.reader.keys(&keys).await.map_err(Failure::Outage)?.1 {
+            let path = what.path().unwrap_or_default();
+            let answer = answer.and_then(|it| Answer::new(&what, &it));
+            let answer = answer.map_err(|it| Failure::Refusal(format!("{path:?}: {it}")))?;
+            part.answers.insert(what, answer);
+        }
+        Ok(part.version(&keys))
+    }
+}

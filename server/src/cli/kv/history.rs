@@ -1,16 +1,18 @@
 //! `tribune kv history`, `tribune kv diff` and `tribune kv rollback`
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::collections::BTreeSet;
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Deserialize;
-use similar::TextDiff;
 use tribune_base::time::WallTime;
 use tribune_base::{duration, json};
 use tribune_client::blocking::block_on;
 use tribune_client::hidden::{Hidden, Listed};
 
-use super::{Pair, key};
+use super::change::Change;
+use super::{key, path};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::table;
 use crate::cli::target::Target;
@@ -84,14 +86,6 @@ struct Author {
     agent: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Difference {
-    key: String,
-    old: Option<Pair>,
-    new: Option<Pair>,
-}
-
 impl History {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let limit = self.limit.map(|it| it.to_string());
@@ -112,8 +106,7 @@ impl Diff {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let from = self.from.as_deref().ok_or_else(|| Failure::new("Error! Missing -from flag"))?;
         let query = [("from", Some(moment(from))), ("to", self.to.as_deref().map(moment))];
-        let reply = self.keys.request(terminal, "diff", &query)?;
-        let differences: Vec<Difference> = reply.json().map_err(failed)?;
+        let (_, differences) = self.keys.differences(terminal, &query)?;
         differences.iter().for_each(|it| terminal.line(it.unified()));
         Ok(())
     }
@@ -123,13 +116,12 @@ impl Rollback {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let to = self.to.as_deref().ok_or_else(|| Failure::new("Error! Missing -to flag"))?;
         let to = ("to", Some(moment(to)));
-        let reply = self.keys.request(terminal, "diff", std::slice::from_ref(&to))?;
-        let index = reply.index.unwrap_or_default();
-        let differences: Vec<Difference> = reply.json().map_err(failed)?;
+        let (index, differences) = self.keys.differences(terminal, std::slice::from_ref(&to))?;
         if differences.is_empty() {
             terminal.line("Nothing to roll back: the keys are as they were then");
             return Ok(());
         }
+        self.confirm_neighbours(&differences, terminal)?;
         // With the condition, the rollback makes exactly the changes that are printed.
         let query = [to, ("cas", Some(index.to_string()))];
         if !self.dry_run
@@ -144,9 +136,68 @@ impl Rollback {
         }
         Ok(())
     }
+
+    /// The prefix `shop/north` also takes the folder `shop/northwest/`.
+    fn confirm_neighbours(
+        &self,
+        differences: &[Change],
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let prefix = self.keys.name()?;
+        let folders: BTreeSet<_> = differences
+            .iter()
+            .filter_map(|it| tribune_api::delivery::neighbour(prefix, &it.key))
+            .collect();
+        for folder in &folders {
+            terminal.note(format!(
+                "Warning: this also changes {folder}/. For one folder, write {prefix}/"
+            ));
+        }
+        if folders.is_empty()
+            || self.dry_run
+            || !io::stdin().is_terminal()
+            || !io::stderr().is_terminal()
+        {
+            return Ok(());
+        }
+        terminal.note("Go on? [y/N]");
+        let answer = BufReader::new(&mut *terminal.input)
+            .lines()
+            .next()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        if answer.trim_start().starts_with(['y', 'Y']) {
+            Ok(())
+        } else {
+            Err(Failure::new("Nothing was rolled back"))
+        }
+    }
 }
 
 impl Keys {
+    /// The differences, with the index of the answer. Fails if there are none only because `-recurse` is missing.
+    fn differences(
+        &self,
+        terminal: &Terminal<'_>,
+        query: &[(&str, Option<String>)],
+    ) -> Result<(u64, Vec<Change>), Failure> {
+        let (reply, name) = (self.request(terminal, "diff", query)?, self.name()?);
+        if !self.recurse && reply.lists_nothing() {
+            let client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+            let is_key =
+                !name.ends_with('/') && client.get(&path(name), &[]).map_err(failed)?.status == 200;
+            let args = vec![format!("{}/", name.trim_end_matches('/'))];
+            let folder = Self { recurse: true, target: self.target.clone(), args };
+            if !is_key && folder.differences(terminal, query).is_ok_and(|it| !it.1.is_empty()) {
+                return Err(format!(
+                    "Error! {name} is a folder, and keys in it have changed. Add -recurse"
+                )
+                .into());
+            }
+        }
+        Ok((reply.index.unwrap_or_default(), reply.json().map_err(failed)?))
+    }
+
     fn name(&self) -> Result<&str, Failure> {
         match self.args.as_slice() {
             [] => Err(Failure::new("Error! Missing KEY argument")),
@@ -207,29 +258,6 @@ impl Version {
     }
 }
 
-impl Difference {
-    /// The difference in the format of `diff -u`.
-    fn unified(&self) -> String {
-        let sides = [self.old.as_ref(), self.new.as_ref()];
-        let [old, new] = sides.map(|it| match it {
-            None => "absent".to_owned(),
-            Some(it) if it.flags == 0 => format!("index {}", it.modify_index),
-            Some(it) => format!("index {}, flags {}", it.modify_index, it.flags),
-        });
-        let lines = match sides.map(|it| String::from_utf8(it.map(Pair::value).unwrap_or_default()))
-        {
-            [old, new] if old == new => String::new(),
-            [Ok(old), Ok(new)] => {
-                let diff = TextDiff::configure().timeout(COMPARE_MAX).diff_lines(&old, &new);
-                diff.unified_diff().missing_newline_hint(false).to_string()
-            }
-            _ => "Binary values differ".to_owned(),
-        };
-        let key = &self.key;
-        format!("--- {key} ({old})\n+++ {key} ({new})\n{lines}").trim_end_matches('\n').to_owned()
-    }
-}
-
 /// Converts an age to a time. The agent parses indexes and times.
 pub(super) fn moment(text: &str) -> String {
     match duration::parse(text) {
@@ -247,6 +275,3 @@ fn failed(error: RequestError) -> Failure {
 
 /// The list of versions shows only the length of longer values.
 const VALUE_LEN_MAX: usize = 60;
-
-/// After this time, the comparison of two values no longer searches for the shortest difference.
-const COMPARE_MAX: Duration = Duration::from_secs(1);

@@ -1,15 +1,22 @@
 //! `tribune kv`: keys and values.
 
+mod apply;
+mod change;
 mod delete;
+mod directory;
 mod export;
 mod get;
 mod history;
 mod import;
 mod put;
 mod replication;
+mod transaction;
+mod verify;
 
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
+use tribune_client::blocking::block_on;
+use tribune_client::hidden::Listed;
 
 use super::client::{Client, Reply, RequestError};
 use super::terminal::{Failure, Terminal};
@@ -18,6 +25,7 @@ use crate::client::kv::{Pair, cleaned, path};
 /// Read, write, export and import keys
 #[derive(Debug, Subcommand)]
 pub(crate) enum Kv {
+    Apply(apply::Apply),
     Delete(delete::Delete),
     Diff(history::Diff),
     Export(export::Export),
@@ -32,6 +40,7 @@ pub(crate) enum Kv {
 impl Kv {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
+            Self::Apply(command) => command.run(terminal),
             Self::Delete(command) => command.run(terminal),
             Self::Diff(command) => command.run(terminal),
             Self::Export(command) => command.run(terminal),
@@ -66,4 +75,29 @@ fn read(client: &Client, key: &str, query: &[(&str, &str)]) -> Result<Reply, Req
     let (reply, clean) = (client.get(&path(key), query)?, cleaned(key));
     let is_missed = matches!(reply.status, 403 | 404) && clean != key && !clean.is_empty();
     if is_missed { client.get(&path(&clean), query) } else { Ok(reply) }
+}
+
+/// The folder with this name, as a prefix. An empty segment often comes from a variable that is not set.
+fn folder(name: &str) -> Result<String, String> {
+    let inner = key(name);
+    if cleaned(inner) != inner || inner.ends_with("//") {
+        return Err(format!("Error! The folder {name:?} has a segment that is empty, . or .."));
+    }
+    Ok(if inner.is_empty() || inner.ends_with('/') {
+        inner.to_owned()
+    } else {
+        format!("{inner}/")
+    })
+}
+
+/// Reads the keys with a prefix, and whether the token hides some. Fails if it hides all.
+fn list(client: &Client, prefix: &str) -> Result<(Vec<Pair>, bool), String> {
+    let listed = read(client, prefix, &[("recurse", "")]).and_then(|reply| {
+        block_on(&client.runtime, client.api.refuse_hidden(&reply, Listed::Keys(prefix)))?;
+        // A long answer counts as filtered under any rules.
+        let hides_some =
+            reply.is_filtered && read(client, prefix, &[("keys", "")])?.ok()?.is_filtered;
+        Ok((reply.pairs()?, hides_some))
+    });
+    listed.map_err(|error| format!("Error querying Consul agent: {error}"))
 }

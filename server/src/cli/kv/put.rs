@@ -68,6 +68,9 @@ impl Put {
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error! Failed connecting: {error}"))?;
+        if let Err(why) = tribune_api::syntax::check(&key, &data, None) {
+            terminal.note(format!("Warning: {key}: {why}"));
+        }
         let reply = client.put(&path(&key), &query, data);
         match (operation, reply.and_then(|it| it.applied())) {
             (Operation::Cas, Err(error)) => {

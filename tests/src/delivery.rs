@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
-use crate::agent::{binary, eventually, scratch, signal};
+use crate::agent::{Agent, binary, eventually, scratch, signal};
 use crate::child::clean_command;
 
 /// A directory, and the agent for the commands that run in it. Dropping it deletes the directory.
@@ -31,9 +31,12 @@ impl Workplace {
         Self { dir: scratch(), http }
     }
 
-    /// Writes a file.
+    /// Writes a file, and creates its folders.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        fs::write(self.dir.join(name), content).expect("the directory is writable");
+        let path = self.dir.join(name);
+        fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| fs::write(path, content))
+            .expect("the directory is writable");
     }
 
     /// Returns the text of a file, or an empty one.
@@ -64,6 +67,12 @@ impl Workplace {
     /// Starts such a command.
     pub fn spawn(&self, line: &str, more: &[&str]) -> Running {
         self.start(&mut self.command(line, more))
+    }
+
+    /// Like [`spawn`](Self::spawn), with the HTTPS address and the token of an agent.
+    pub fn spawn_at(&self, agent: &Agent, line: &str, more: &[&str]) -> Running {
+        let words: Vec<_> = line.split_whitespace().collect();
+        self.start(agent.command(&words).args(more).current_dir(&self.dir).stdin(Stdio::null()))
     }
 
     /// Starts any command.
@@ -110,6 +119,14 @@ impl Running {
     pub fn wait(&mut self) -> Option<i32> {
         eventually("the command ends", || self.has_ended());
         self.child.wait().expect("it has ended").code()
+    }
+
+    /// Waits for the end, which must have this exit code and this text in the log. Returns the log.
+    #[track_caller]
+    pub fn ends(mut self, code: i32, text: &str) -> String {
+        assert_eq!(self.wait(), Some(code));
+        assert!(self.log().contains(text), "the log lacks {text:?}");
+        self.log()
     }
 
     /// Whether it has ended.

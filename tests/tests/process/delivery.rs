@@ -1,11 +1,14 @@
 //! `tribune template`, `tribune env` and `tribune delivery`.
 
 mod access;
+mod apply;
 mod files;
 mod haproxy;
 mod meaning;
 mod outage;
 mod program;
 mod proxy;
+mod rolling;
 mod status;
 mod supervisor;
+mod verify;

@@ -11,14 +11,14 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::dns::{answer_count, question};
 
 /// A token with a policy of its own.
-struct Token {
-    secret: String,
+pub(crate) struct Token {
+    pub(crate) secret: String,
     accessor: String,
     policy: Value,
 }
 
 impl Token {
-    fn new(agent: &Agent, rules: &str) -> Self {
+    pub(crate) fn new(agent: &Agent, rules: &str) -> Self {
         Self::with(agent, rules, json!({}))
     }
 

@@ -35,6 +35,7 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
         ("flags/", "\"<i>\""),
         ("flags/?context={}", "true STATIC"),
         ("flags/shop/?context=7", "Not a context"),
+        ("flags/?ask=create", "Description"),
         ("locks", "reporter"),
         ("cluster", "only server"),
         ("cluster?ask=autopilot", "Remove failed servers"),

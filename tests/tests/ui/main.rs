@@ -8,6 +8,7 @@ mod accessibility;
 mod actions;
 mod browser;
 mod flags;
+mod team;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::Agent;

@@ -1,0 +1,71 @@
+//! Measures `tribune kv apply` and rolling changes in a secure datacenter. `docs/performance.md` has the results.
+
+#![allow(clippy::print_stdout, clippy::unwrap_used)]
+
+use std::fs;
+use std::time::Instant;
+
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::delivery::Workplace;
+
+fn main() {
+    // All instances share one address.
+    let all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument("-hcl=limits { http_max_conns_per_client = 10000 }")
+    });
+    let (agent, place) = (&all.client, Workplace::new(all.client.http));
+    let apply = |folder: &str, flag: &str| {
+        let start = Instant::now();
+        agent.run(&[
+            "kv",
+            "apply",
+            "-prefix",
+            folder,
+            flag,
+            place.dir.join(folder).to_str().unwrap(),
+        ]);
+        start.elapsed()
+    };
+    for round in 1..=3 {
+        (0..2_000).for_each(|n| {
+            place.write(&format!("files/{}/key{n}", n % 20), round.to_string().repeat(100))
+        });
+        println!(
+            "2,000 changed files: {:.0?}, unchanged: {:.0?}",
+            apply("files", "-prune"),
+            apply("files", "-prune")
+        );
+    }
+    place.write("in", "{{ key `shop/pool` }}");
+    agent.put("/v1/kv/shop/pool", "0");
+    let mut instances = Vec::new();
+    for count in [100, 1_000] {
+        while instances.len() < count {
+            let line = format!(
+                "template -template=in:out{} -report=shop -max-parallel=1 -min-healthy-time=0s",
+                instances.len()
+            );
+            instances.push(place.spawn_at(agent, &line, &[]));
+        }
+        agent.run(&["delivery", "status", "-wait", &format!("-instances={count}"), "shop"]);
+        let work = || {
+            let agents: f64 = all.agents().map(|it| cpu_millis(it.pid())).sum();
+            let own: f64 = instances.iter().map(|it| cpu_millis(it.child.id())).sum();
+            [agents, own, agent.get("/v1/kv/delivery/?keys").index() as f64]
+        };
+        for round in 1..=3 {
+            place.write("shop/pool", (count + round).to_string());
+            let (before, time, after) = (work(), apply("shop", "-verify=shop"), work());
+            let [agents, own, writes] = [0, 1, 2].map(|n| (after[n] - before[n]) / count as f64);
+            println!(
+                "{count} instances: {time:.1?}. For each: {writes:.1} writes, {agents:.1} ms of CPU in agents, {own:.1} ms in itself"
+            );
+        }
+    }
+}
+
+fn cpu_millis(pid: u32) -> f64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let lines = threads.filter_map(|it| fs::read_to_string(it.path().join("schedstat")).ok());
+    lines.map(|it| it.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e6).sum()
+}

@@ -11,7 +11,7 @@ use tribune_tests::delivery::Workplace;
 fn main() {
     // All instances share one address.
     let all = Datacenter::start_with(Mode::Secure, |it| {
-        it.add_argument("-hcl=limits { http_max_conns_per_client = 10000 }")
+        it.add_argument("-hcl=limits { http_max_conns_per_client = 10000 }");
     });
     let (agent, place) = (&all.client, Workplace::new(all.client.http));
     let apply = |folder: &str, flag: &str| {
@@ -28,7 +28,7 @@ fn main() {
     };
     for round in 1..=3 {
         (0..2_000).for_each(|n| {
-            place.write(&format!("files/{}/key{n}", n % 20), round.to_string().repeat(100))
+            place.write(&format!("files/{}/key{n}", n % 20), round.to_string().repeat(100));
         });
         println!(
             "2,000 changed files: {:.0?}, unchanged: {:.0?}",

@@ -300,7 +300,7 @@ impl Consensus {
     /// The disk is full. Another server may have space, so this one stops leading if it can.
     pub(crate) fn on_disk_full(&mut self, cx: &mut Cx, advice: String) {
         cx.event(Event::NoSpace { advice });
-        self.disk_full.get_or_insert(cx.now());
+        self.disk_full.get_or_insert_with(|| cx.now());
         // This fails if no other server can lead, or if a transfer is already in progress.
         _ = self.update(cx, |raft, now| raft.transfer(now, None));
     }

@@ -142,6 +142,7 @@ fn report_change(change: &Change) {
     }
 }
 
+const NOT_IN_DNS: &str = "DNS cannot find a name with a dot or above 63 bytes";
 const FILE_PURGED: &str = "a registration in the data directory was removed";
 
 fn report_agent(event: &agent::Event) {
@@ -172,9 +173,7 @@ fn report_agent(event: &agent::Event) {
         Event::StatusChanged { check, from, to, output: _ } => {
             info!(target: TARGET, check, %from, %to, "check status changed");
         }
-        Event::NotInDns { service } => {
-            warn!(target: TARGET, service, "DNS cannot find a name with a dot or above 63 bytes");
-        }
+        Event::NotInDns { service } => warn!(target: TARGET, service, "{NOT_IN_DNS}"),
         Event::Reaped { service, check } => {
             info!(
                 target: TARGET, service, check,

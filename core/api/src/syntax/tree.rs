@@ -44,7 +44,7 @@ pub(super) fn settings(events: Events<'_>) -> Result<Vec<Setting>, String> {
     match &documents[..] {
         [] => {}
         [root] if matches!(root.kind, Kind::Map(_) | Kind::List(_)) => {
-            root.add_leaves(None, &mut settings, &mut 0)?
+            root.add_leaves(None, &mut settings, &mut 0)?;
         }
         [root] => return Err(format!("line {}: expected names with values", root.line)),
         [_, second, ..] => return Err(super::second_document(second.line)),
@@ -116,7 +116,7 @@ fn map(nodes: &[Rc<Node>]) -> Result<Kind, String> {
             (Kind::Word(name), Kind::List(maps)) if name == "<<" => merged.extend(maps),
             (Kind::Word(name), _) if name == "<<" => merged.push(value),
             (Kind::Word(name) | Kind::Text(name), _) => {
-                entries.push((name.clone(), Rc::clone(value)))
+                entries.push((name.clone(), Rc::clone(value)));
             }
             _ => return Err(format!("line {}: a key is not a text: put it in quotes", key.line)),
         }

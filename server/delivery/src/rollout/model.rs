@@ -172,7 +172,7 @@ impl Fleet {
             }
             // An operator resumes, while no instance is about to act on the old failures.
             _ if self.queues.iter().all(VecDeque::is_empty) => {
-                (self.failures, self.victims) = Default::default()
+                (self.failures, self.victims) = Default::default();
             }
             _ => {}
         }

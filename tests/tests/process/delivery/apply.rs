@@ -139,7 +139,7 @@ fn an_export_applies_without_a_difference() {
 #[ignore = "use .ci/run processes"]
 fn an_import_is_atomic_and_a_rollback_names_what_it_misses_or_adds() {
     let all = Datacenter::start_with(Mode::Secure, |it| {
-        it.add_argument(r#"-hcl=kv_history = [{ prefix = "" }]"#)
+        it.add_argument(r#"-hcl=kv_history = [{ prefix = "" }]"#);
     });
     let (agent, place) = (&all.client, Workplace::new(all.client.http));
     let run = |line: &str| place.spawn_at(agent, line, &[]);

@@ -46,7 +46,7 @@ pub(super) fn expect_states(agent: &Agent, state: &str, count: usize) {
 
 fn serves(address: SocketAddr) -> bool {
     let answer = TcpStream::connect(address).and_then(|mut it| {
-        it.write_all(b"GET /starts HTTP/1.0\r\n\r\n").and(io::read_to_string(it))
+        it.write_all(b"GET /starts HTTP/1.0\r\n\r\n").and_then(|()| io::read_to_string(it))
     });
     answer.is_ok_and(|it| it.contains(" 200 OK"))
 }

@@ -255,9 +255,9 @@ fn the_kill_switch_gives_false_to_each_caller_and_keeps_the_rule() {
     let exported = file::export(b"true").unwrap().to_string();
     for stored in [&split, single, &exported, &press(&split).replace("ENABLED", "DISABLED")] {
         for context in [json!({}), user(1)] {
-            assert!(resolve(&press(stored), &context).unwrap().starts_with("false"), "{stored}");
+            assert!(resolve(press(stored), &context).unwrap().starts_with("false"), "{stored}");
             assert!(
-                resolve(&press(&press(stored)), &context).unwrap().starts_with("true"),
+                resolve(press(&press(stored)), &context).unwrap().starts_with("true"),
                 "{stored}"
             );
         }

@@ -78,7 +78,7 @@ pub enum Call {
         /// The pool.
         pool: PoolKind,
     },
-    /// List the servers of this datacenter that are alive. The list is empty if none of them answers the probes of
+    /// List the servers of this datacenter that are alive. The list is empty if most of them miss the probes of
     /// this agent, and once after it has missed them and failed to join.
     Servers,
     /// Get the cluster keys of the server at this address.

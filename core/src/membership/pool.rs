@@ -263,13 +263,14 @@ impl Gossip {
         self.set_tags(now, &others);
     }
 
-    /// The address of each server that is alive, and the version of its cluster keys. The list is empty if none of
-    /// them answers this agent: a member with an old gossip key can keep them alive for it, by passing on its probes.
+    /// The address of each server that is alive, and the version of its cluster keys. The list is empty if most of
+    /// them are silent: a member with an old gossip key can keep them alive, by passing on the probes.
     pub(crate) fn answering_servers(&self) -> Vec<(SocketAddr, u64)> {
         let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
         let alive = self.members().filter(|it| it.status == Status::Alive);
         let servers: Vec<_> = alive.filter(|it| ServerTags::of(it).is_some()).collect();
-        if servers.iter().all(|it| self.pool.is_silent(&it.name)) && !bug!(S13) {
+        let silent = servers.iter().filter(|it| self.pool.is_silent(&it.name)).count();
+        if servers.len() < 2 * silent && !bug!(S13) {
             return Vec::new();
         }
         servers.iter().map(|it| (it.addr, version(it).unwrap_or(0))).collect()

@@ -252,7 +252,7 @@ pub struct Renewal {
 pub enum Due {
     /// Those of its pool, in this order.
     Pool(Vec<SocketAddr>),
-    /// [Those that it knows](Standing::servers_after). No server in its pool answers it, so it may have missed a
+    /// [Those that it knows](Standing::servers_after). Most servers do not answer it, so it may have missed a
     /// change of the gossip key. After the grant, it [takes the keys](gossip_changes) and joins these servers.
     Alone,
 }

@@ -171,10 +171,8 @@ impl GossipContact {
             }
             // Keys that only differ may belong to a change in progress.
             (Job::Compare(theirs), Ok(own)) if !understand_each_other(&own, &theirs) => {
-                // A change makes a key primary only after all have it. With the old one, this server would keep
-                // client agents in the pool that no other server understands.
-                let removable = if cx.now() < self.changing_until { 1 } else { own.len() };
-                gossip_changes(own.into_iter().take(removable).collect(), &theirs).into()
+                let removable = if cx.now() < self.changing_until { Vec::new() } else { own };
+                gossip_changes(removable, &theirs).into()
             }
             (Job::Change(rest), Ok(_)) => rest,
             (Job::Compare(_) | Job::Change(_), _) => return,

@@ -284,8 +284,17 @@ fn registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
     }
     let owner = known.filter(|it| it.id.is_some_and(|id| id != member.id) && same_check);
     let datacenter = &leader.cx.config().datacenter;
+    // The news of a move can be old. The agent would then restore its metadata only at its next comparison.
+    let moved = known.filter(|it| !same_node && it.id == Some(member.id));
+    let tagged_addresses = moved.and_then(|node| {
+        let mut all = node.tagged_addresses.clone()?;
+        all.values_mut().filter(|it| **it == node.address).for_each(|it| it.clone_from(&address));
+        Some(all)
+    });
     let registration = Command::from(Registration {
         id: Some(member.id),
+        node_meta: moved.and_then(|it| it.meta.clone()),
+        tagged_addresses,
         node: member.name.to_string(),
         address,
         datacenter: datacenter.clone(),

@@ -172,9 +172,21 @@ impl ProcessGroup {
 
     /// Waits for the end of the program. Cancel safe.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.wait_for(false).await
+    }
+
+    /// Like [`wait`](Self::wait), which has to follow, but returns while processes are left behind.
+    pub async fn wait_for_leader(&mut self) -> io::Result<ExitStatus> {
+        self.wait_for(true).await
+    }
+
+    async fn wait_for(&mut self, only_leader: bool) -> io::Result<ExitStatus> {
         loop {
             self.release_shells();
             let status = self.leader.try_wait()?;
+            if let Some(status) = status.filter(|_| only_leader) {
+                return Ok(status);
+            }
             let has_leader = status.inspect(|it| self.life.on_leader_end(it.code())).is_none();
             let census = self.census(has_leader);
             match self.life.next(census, Instant::now()) {

@@ -93,8 +93,8 @@ struct Rendered {
     content: Option<Rc<Content>>,
     /// Why the values cannot be rendered.
     error: Option<String>,
-    /// Whether the last values of deleted keys are in the content. The data alone would not give it, and is no good copy.
-    has_deleted: bool,
+    /// The keys whose last values are in the content. The data alone would not give it, and is no good copy.
+    deleted: Vec<Source>,
     /// Those that are in the log.
     warnings: Vec<String>,
 }
@@ -268,7 +268,7 @@ impl Delivery {
         let (result, used, warnings) = match &output.form {
             Form::File(template, _) => {
                 let Rendering { result, used } = template.render(data, clock::wall());
-                last.has_deleted = !template.deleted_keys().is_empty();
+                last.deleted = template.deleted_keys();
                 (result.map(Content::File), used, template.warnings())
             }
             Form::Variables(variables) => {

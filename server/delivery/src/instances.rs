@@ -142,17 +142,23 @@ impl Reports {
         Ok(())
     }
 
-    /// The instances that run, and those that have ended with a failure of the current keys. A failed first start no
-    /// longer counts once another instance runs well on the same keys.
+    /// The instances that run, and those that have ended with a failure of the current keys. A failure that has not
+    /// followed a change no longer counts while another instance runs on the same keys.
     pub fn all(&self) -> impl Iterator<Item = &Instance> {
+        let is_well = |it: &&Instance| matches!(it.report.state, State::Applied | State::Pending);
         let good: BTreeSet<_> =
-            self.by_id.values().filter(|it| it.has_applied()).map(|it| &it.report.seen).collect();
+            self.by_id.values().filter(is_well).map(|it| &it.report.seen).collect();
         let is_disproved = move |it: &Report| {
             (it.version.is_empty() || it.version == it.seen) && good.contains(&it.seen)
         };
         self.by_id
             .values()
             .filter(move |it| self.runs(it) || it.failure().is_some() && !is_disproved(&it.report))
+    }
+
+    /// The report with this id, also if it no longer counts.
+    pub fn get(&self, id: &str) -> Option<&Instance> {
+        self.by_id.get(id)
     }
 
     /// Whether the process of an instance still exists.

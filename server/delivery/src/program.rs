@@ -31,12 +31,12 @@ pub(crate) async fn run(
     reload: &Notify,
     rollout: &SharedRollout,
 ) -> u8 {
-    let (mut group, mut unanswered, mut loaded_at) = (None, None, None);
+    let (mut started, mut unanswered, mut loaded_at) = (None, None, None);
     loop {
         let action = tokio::select! {
             biased;
             signal = signals.next() => supervisor.on_signal(signal),
-            code = end(&mut group, supervisor.is_steady(), rollout) => match code {
+            code = end(&mut started, supervisor.is_steady(), rollout) => match code {
                 Some(code) => supervisor.on_end(code),
                 None => supervisor.on_fall_back(),
             },
@@ -54,13 +54,13 @@ pub(crate) async fn run(
         if action.as_ref().is_some_and(Action::begins_loading) {
             loaded_at = Some(Instant::now() + LOADING);
         }
-        match (action, &mut group) {
+        match (action, started.as_mut().map(|it| &mut it.group)) {
             (Some(Action::Exit(code)), _) => return code,
             (Some(Action::ReadSettings), _) => reload.notify_one(),
             (Some(Action::Start(program)), _) => {
                 Level::Info.log(format!("starting {}", program.command.words[0]));
                 match program.command.start(program.kill_timeout) {
-                    Ok(started) => group = Some(started),
+                    Ok(group) => started = Some(Started { group, falls_back: None }),
                     Err(error) => {
                         Level::Error.log(error);
                         return RUN_ERROR;
@@ -80,28 +80,37 @@ pub(crate) async fn run(
     }
 }
 
+/// A program that was started.
+struct Started {
+    group: ProcessGroup,
+    /// Once it has ended by itself: whether it starts again, with the good keys.
+    falls_back: Option<bool>,
+}
+
 /// Waits for the end of the program, removes it, and returns its exit code. `None`: it falls back. Cancel safe.
 async fn end(
-    running: &mut Option<ProcessGroup>,
+    running: &mut Option<Started>,
     is_unasked: bool,
     rollout: &SharedRollout,
 ) -> Option<u8> {
-    let Some(group) = running else { return pending().await };
+    let Some(Started { group, falls_back }) = running else { return pending().await };
+    // The processes that it leaves behind can outlast the trial.
+    let status = group.wait_for_leader().await.expect("only the group waits for its leader");
+    let is_interrupted = group.has_terminal() && status.signal() == Some(Signal::INT.as_raw());
+    if is_unasked && !is_interrupted && falls_back.is_none() {
+        let error = format!("the program has ended: {}", ending(status));
+        let failure = Some(&*error).filter(|_| !status.success());
+        if *falls_back.insert(rollout.tell(|it| it.on_exit(failure))) || status.signal().is_some() {
+            Level::Warn.log(error);
+        }
+    }
     let status = group.wait().await.expect("only the group waits for its leader");
     if group.was_killed() {
         Level::Warn.log("the program has not stopped in time, and is killed");
     }
-    let is_interrupted = group.has_terminal() && status.signal() == Some(Signal::INT.as_raw());
-    if is_unasked && !is_interrupted && status.signal().is_some() {
-        Level::Warn.log(format!("the program has ended: {}", ending(status)));
-    }
+    let stays = is_unasked && *falls_back == Some(true);
     *running = None;
-    if is_interrupted {
-        return Some(INTERRUPTED);
-    }
-    let error = (!status.success()).then(|| format!("the program has ended: {}", ending(status)));
-    let falls_back = is_unasked && rollout.tell(|it| it.on_exit(error.as_deref(), Instant::now()));
-    (!falls_back).then(|| exit_code(status))
+    (!stays).then(|| if is_interrupted { INTERRUPTED } else { exit_code(status) })
 }
 
 /// How long a program gets no signal while it loads its files. `HAProxy` would drop it, also the one to stop.

@@ -125,7 +125,7 @@ impl Reporter {
     /// Removes the report, unless the cluster is down. That of a `failure` stays for a while.
     pub(crate) async fn leave(mut self, failure: Outbox) {
         if let Some((api, report)) = failure {
-            let written = timeout(TTL, self.leave_behind(&api, &report)).await;
+            let written = timeout(TTL / 2, self.leave_behind(&api, &report)).await;
             if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
                 Level::Warn.log(format!("cannot report the failure to {}: {error}", self.key));
             }

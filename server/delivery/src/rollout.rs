@@ -36,6 +36,7 @@ pub(crate) struct Policy {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct FailedChange {
     instance: String,
+    reason: String,
     version: Version,
     /// The sources in which it differs from the good version of that instance.
     changed: BTreeSet<u64>,
@@ -73,7 +74,10 @@ enum Stage {
     /// The version is good at this time.
     OnTrial(Instant),
     Good,
+    /// A check or a command has failed, and is repeated.
     Failed,
+    /// The program has failed, and the process is about to exit.
+    Ended,
     FallingBack,
 }
 
@@ -112,6 +116,9 @@ pub(crate) struct Rollout {
 
 /// How long a first start waits for the recorded failures.
 const FIRST_READ_MAX: Duration = Duration::from_secs(3);
+
+/// How long the process takes to notice a timer, or the end of its program.
+const NOTICE_MAX: Duration = Duration::from_millis(250);
 
 impl Policy {
     const fn is_guarded(self) -> bool {
@@ -235,8 +242,11 @@ impl Rollout {
                 it.instance
             );
             // An instance that has restarted must not hide its own failure.
-            let state =
-                if it.instance == self.id { State::Failed(text) } else { State::Waiting(text) };
+            let state = if it.instance == self.id {
+                State::Failed(it.reason.clone())
+            } else {
+                State::Waiting(text)
+            };
             Rejection {
                 version: offer.version.clone(),
                 state,
@@ -262,18 +272,26 @@ impl Rollout {
     }
 
     /// The program has ended by itself. Returns whether it starts again, with the good keys.
-    pub(crate) fn on_exit(&mut self, error: Option<&str>, now: Instant) -> bool {
-        self.handle_timeout(now);
+    pub(crate) fn on_exit(&mut self, error: Option<&str>) -> bool {
         match (error, self.stage) {
             (Some(error), Stage::Starting | Stage::OnTrial(_)) => _ = self.fail(error),
+            // These keys are good, so it neither falls back nor halts the others.
+            (Some(error), Stage::Good) if self.rejection.is_none() => _ = self.fail(error),
             (None, Stage::OnTrial(_)) => self.pass(),
             _ => {}
+        }
+        if error.is_some() && self.stage == Stage::Failed {
+            self.stage = Stage::Ended;
         }
         self.stage == Stage::FallingBack
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        if matches!(self.stage, Stage::OnTrial(end) if end <= now) {
+        let Stage::OnTrial(end) = self.stage else { return };
+        if end + NOTICE_MAX < now {
+            // The process was paused, and may not yet have noticed the end of its program.
+            self.stage = Stage::OnTrial(now + NOTICE_MAX);
+        } else if end <= now {
             self.pass();
         }
     }
@@ -292,8 +310,12 @@ impl Rollout {
         let uses_good = self.policy.falls_back && !changed.is_empty();
         let is_recorded = self.policy.max_parallel.is_some() && !changed.is_empty();
         if is_recorded {
-            self.unrecorded =
-                Some(FailedChange { instance: self.id.clone(), version: version.clone(), changed });
+            self.unrecorded = Some(FailedChange {
+                instance: self.id.clone(),
+                reason: format!("{error:.200}"),
+                version: version.clone(),
+                changed,
+            });
         }
         self.rejection = Some(Rejection {
             version,
@@ -347,7 +369,7 @@ impl Rollout {
             Stage::OnTrial(end) => Some(end),
             Stage::Unstarted(since) => since.map(|it| it + FIRST_READ_MAX).filter(|it| now < *it),
             Stage::FallingBack => Some(now),
-            Stage::Starting | Stage::Good | Stage::Failed => None,
+            Stage::Starting | Stage::Good | Stage::Failed | Stage::Ended => None,
         }
     }
 

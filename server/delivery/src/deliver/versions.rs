@@ -101,7 +101,7 @@ impl Delivery {
             && !links.orders.is_closed()
         {
             self.versions.is_storable =
-                !self.uses_copy && self.rendered.iter().all(|it| !it.has_deleted);
+                !self.uses_copy && self.rendered.iter().all(|it| it.deleted.is_empty());
             links.rollout.change(|it| it.on_delivered(Instant::now()));
         }
     }
@@ -147,7 +147,10 @@ impl Delivery {
                 (if *version == running.version { running } else { newest }, state.clone())
             }
             (None, State::Applied) if runs_newest && rollout.runs_good() => {
-                (newest, State::Applied)
+                let deleted = self.rendered.iter().flat_map(|it| &it.deleted).next();
+                let lack = deleted
+                    .map(|it| format!("{it} is deleted, and a new instance could not start"));
+                (newest, lack.map_or(State::Applied, State::Waiting))
             }
             (None, State::Applied | State::Pending) => (
                 newest,

@@ -105,7 +105,7 @@ impl Fleet {
                 let victims = self.victims.entry((turn, it.seen)).or_default();
                 *victims += u32::from(is_restart);
                 require(*victims <= 1, "a fatal version stops one program for each turn")?;
-                (it.program, it.is_exiting) = (None, !it.rollout.on_exit(Some("fatal"), self.now));
+                (it.program, it.is_exiting) = (None, !it.rollout.on_exit(Some("fatal")));
                 require(!(is_restart && it.is_exiting && self.policy.falls_back), "it falls back")?;
             }
         }

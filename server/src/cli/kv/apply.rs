@@ -78,14 +78,11 @@ impl Apply {
         if self.dry_run {
             return if changes.is_empty() { Ok(()) } else { Err(Failure::silent(2)) };
         }
-        // Without changes, the command verifies what an earlier run has written.
-        let unchanged =
-            wanted.keys().take_while(|_| changes.is_empty()).map(|it| format!("{folder}{it}"));
-        let keys = changes.iter().map(|it| it.key.clone()).chain(unchanged).collect();
+        let keys = wanted.keys().map(|it| format!("{folder}{it}")).collect();
         block_on(&client.runtime, async {
             let watch = self
                 .verification
-                .begin(&client.api, keys, terminal)
+                .begin(&client.api, keys, &changes, terminal)
                 .await
                 .map_err(|it| refused(&[it]))?;
             self.write(&client, &folder, changes, watch, terminal).await
@@ -139,7 +136,14 @@ impl Apply {
                     terminal.line("The changes are written");
                 }
                 let Some(watch) = watch else { return Ok(()) };
-                let Err(cause) = watch.run(written != 0, terminal).await else { return Ok(()) };
+                let Err(cause) = watch.run(written != 0, terminal).await else {
+                    let confirmed = writer.confirm(&changes).await;
+                    confirmed.map_err(|it| {
+                        format!("Error! The changes are not verified, and not rolled back: {it}")
+                    })?;
+                    terminal.line("Success! The instances are well");
+                    return Ok(());
+                };
                 cause
             }
         };
@@ -150,6 +154,10 @@ impl Apply {
         Err(match (writer.write(&mut inverse).await, writer.written) {
             (Ok(()), 0) => Failure::new("This run has changed nothing, so nothing is rolled back"),
             (Ok(()), _) => Failure { code: 2, ..Failure::new("The changes are rolled back") },
+            (Err(WriteError::Unknown(why)), _) => {
+                format!("The rollback is NOT confirmed, so the changes may still be there: {why}")
+                    .into()
+            }
             (Err(error), 0) => format!("The changes are NOT rolled back: {error}").into(),
             (Err(error), count) => {
                 format!("Only {count} of {} changes are rolled back: {error}", inverse.len()).into()

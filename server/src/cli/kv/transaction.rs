@@ -98,6 +98,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Checks that the keys still have the values that were written.
+    pub(super) async fn confirm(&self, changes: &[Change]) -> Result<(), WriteError> {
+        let stored = self.stored().await.map_err(|it| WriteError::Refused(it.to_string()))?;
+        conflict(changes.iter().filter(|it| !it.is_in(&stored)).collect())
+    }
+
     /// The conditions make it safe to repeat a write whose answer is lost.
     async fn commit(&self, changes: &mut [Change]) -> Result<(), WriteError> {
         let (start, mut retry) = (Instant::now(), Retry::default());
@@ -157,10 +163,7 @@ impl<'a> Writer<'a> {
             _ => return Ok(Err(WriteError::Refused(reason(&reply)))),
         }
         let stored = self.stored().await?;
-        let is_written = |it: &Change| {
-            stored.get(&it.key).map(|it| &it.value) == it.new.as_ref().map(|it| &it.value)
-        };
-        if (is_repeated || reply.status == 200) && changes.iter().all(is_written) {
+        if (is_repeated || reply.status == 200) && changes.iter().all(|it| it.is_in(&stored)) {
             changes.iter_mut().for_each(|it| it.new = stored.get(&it.key).cloned());
             return Ok(Ok(()));
         }
@@ -177,11 +180,19 @@ impl<'a> Writer<'a> {
 fn check_unchanged(changes: &[Change], stored: &BTreeMap<String, Row>) -> Result<(), WriteError> {
     let edited =
         changes.iter().filter(|it| stored.get(&it.key).map_or(0, |it| it.index) != it.condition());
-    let keys: Vec<_> = edited.map(|it| it.key.clone()).collect();
+    conflict(edited.collect())
+}
+
+fn conflict(edited: Vec<&Change>) -> Result<(), WriteError> {
+    let keys: Vec<_> = edited.into_iter().map(|it| it.key.clone()).collect();
     if keys.is_empty() { Ok(()) } else { Err(WriteError::Conflict(keys)) }
 }
 
 impl Change {
+    fn is_in(&self, stored: &BTreeMap<String, Row>) -> bool {
+        stored.get(&self.key).map(|it| &it.value) == self.new.as_ref().map(|it| &it.value)
+    }
+
     fn condition(&self) -> u64 {
         self.old.as_ref().map_or(0, |it| it.index)
     }

@@ -12,6 +12,7 @@ use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_delivery::report::{Failure, Reports, State};
 use tribune_delivery::verify::{Census, Timing, Verification};
 
+use super::change::Change;
 use crate::cli::terminal::Terminal;
 
 #[derive(Args, Debug)]
@@ -36,7 +37,6 @@ pub(super) struct Options {
 pub(super) struct Watch {
     subjects: Subjects,
     timing: Timing,
-    before: Vec<Census>,
     signals: Signals,
 }
 
@@ -46,6 +46,8 @@ struct Subjects {
     applications: Vec<(String, Reports)>,
     /// Each with its passing instances.
     services: Vec<(String, Rows, BTreeSet<String>)>,
+    /// The count before the write.
+    before: Vec<Census>,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -68,7 +70,8 @@ impl Options {
     pub(super) async fn begin(
         &self,
         api: &ApiClient,
-        keys: BTreeSet<String>,
+        in_directory: BTreeSet<String>,
+        changes: &[Change],
         terminal: &mut Terminal<'_>,
     ) -> Result<Option<Watch>, String> {
         if self.is_off() {
@@ -81,14 +84,25 @@ impl Options {
             .iter()
             .map(|it| (it.clone(), Rows::health(api, it), BTreeSet::new()))
             .collect();
-        let mut subjects = Subjects { keys, applications, services };
-        let before =
+        // Without changes, the command verifies what an earlier run has written.
+        let keys = if changes.is_empty() {
+            in_directory.clone()
+        } else {
+            changes.iter().map(|it| it.key.clone()).collect()
+        };
+        let mut subjects = Subjects { keys, applications, services, before: Vec::new() };
+        subjects.before =
             subjects.count(true).await.map_err(|it| format!("cannot read the instances: {it}"))?;
-        for ((name, reports), census) in subjects.applications.iter().zip(&before) {
+        for ((name, reports), census) in subjects.applications.iter().zip(&subjects.before) {
             if !reports.all().any(|it| reports.runs(it)) {
                 return Err(format!("no instance runs with -report={name}"));
             } else if census.present.is_empty() {
-                terminal.note(format!("Warning: no instance of {name} reads these keys"));
+                if !reports.all().any(|it| it.reads_any(&in_directory)) {
+                    return Err(format!(
+                        "no instance of {name} reads any of these keys: check -prefix"
+                    ));
+                }
+                terminal.note(format!("Warning: no instance of {name} reads the keys that change"));
             }
         }
         if let Some((name, ..)) = subjects.services.iter().find(|it| it.2.is_empty()) {
@@ -98,7 +112,7 @@ impl Options {
         let timing =
             Timing { soak: self.soak.unwrap_or(usual), grace: self.grace, timeout: self.timeout };
         let signals = Signals::new([]).map_err(|it| format!("cannot handle signals: {it}"))?;
-        Ok(Some(Watch { subjects, timing, before, signals }))
+        Ok(Some(Watch { subjects, timing, signals }))
     }
 }
 
@@ -109,9 +123,10 @@ impl Watch {
         has_changes: bool,
         terminal: &mut Terminal<'_>,
     ) -> Result<(), String> {
-        let Self { mut subjects, mut timing, before, mut signals } = self;
+        let Self { mut subjects, mut timing, mut signals } = self;
         timing.soak *= u32::from(has_changes);
-        let (mut verification, start) = (Verification::new(timing, &before), Instant::now());
+        let (mut verification, start) =
+            (Verification::new(timing, &subjects.before), Instant::now());
         let (mut is_whole, mut shown) = (true, String::new());
         loop {
             let counted = tokio::select! {
@@ -124,7 +139,7 @@ impl Watch {
             let verdict =
                 verification.observe(counted.as_deref().map_err(String::as_str), start.elapsed());
             let mut progress = match &counted {
-                Ok(all) => subjects.describe(all, &before),
+                Ok(all) => subjects.describe(all),
                 Err(error) if is_refused => return Err(error.clone()),
                 Err(error) => error.clone(),
             };
@@ -136,7 +151,7 @@ impl Watch {
             }
             match verdict {
                 Some(verdict) if is_whole => {
-                    return verdict.map(|()| terminal.line("Success! The instances are well"));
+                    return verdict;
                 }
                 _ => is_whole = verdict.is_some() || counted.is_err(),
             }
@@ -150,17 +165,25 @@ impl Subjects {
         let mut all = Vec::new();
         for (_, reports) in &mut self.applications {
             reports.update(is_whole).await?;
-            let mut census = Census::default();
-            for it in reports.all().filter(|it| it.reads_any(&self.keys)) {
-                census.failure = census
-                    .failure
-                    .or_else(|| Some(format!("{} has failed: {}", it.id, it.failure()?)));
-                if reports.runs(it) {
-                    census.present.insert(it.id.clone());
-                    census.unfinished += usize::from(!it.has_applied());
-                }
-            }
-            all.push(census);
+            let concerned: Vec<_> = reports.all().filter(|it| it.reads_any(&self.keys)).collect();
+            let earlier = self
+                .before
+                .get(all.len())
+                .into_iter()
+                .flat_map(|it| &it.present)
+                .filter_map(|it| reports.get(it));
+            let failure = concerned
+                .iter()
+                .copied()
+                .chain(earlier)
+                .find_map(|it| Some(format!("{} has failed: {}", it.id, it.failure()?)));
+            let running = concerned.iter().filter(|it| reports.runs(it));
+            let unfinished = running.clone().filter(|it| !it.has_applied()).count();
+            all.push(Census {
+                present: running.map(|it| it.id.clone()).collect(),
+                unfinished,
+                failure,
+            });
         }
         for (_, rows, passing) in &mut self.services {
             let Update::<Value> { is_whole, changes } = rows.next(is_whole).await?;
@@ -184,14 +207,17 @@ impl Subjects {
         Ok(all)
     }
 
-    fn describe(&self, all: &[Census], before: &[Census]) -> String {
+    fn describe(&self, all: &[Census]) -> String {
         let applications = self.applications.iter().map(|it| (&it.0, "applied"));
         let names = applications.chain(self.services.iter().map(|it| (&it.0, "passing")));
-        let counts = names.zip(all.iter().zip(before)).map(|((name, word), (now, before))| {
-            let (done, total) =
-                (now.present.len() - now.unfinished, now.present.len().max(before.present.len()));
-            format!("{name}: {done} of {total} {word}")
-        });
+        let counts =
+            names.zip(all.iter().zip(&self.before)).map(|((name, word), (now, before))| {
+                let (done, total) = (
+                    now.present.len() - now.unfinished,
+                    now.present.len().max(before.present.len()),
+                );
+                format!("{name}: {done} of {total} {word}")
+            });
         let waiting =
             self.applications.iter().flat_map(|it| it.1.all()).filter(|it| it.is_current).find_map(
                 |it| {

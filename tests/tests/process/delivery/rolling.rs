@@ -219,3 +219,27 @@ fn a_file_returns_to_its_good_keys_and_still_follows_services() {
     let _running = spawn("-fall-back");
     place.expect("out", "14 1");
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_failure_counts_although_a_child_lingers_or_the_instance_is_paused() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    agent.put("/v1/kv/shop/pool", "0");
+    place.write("run0", "exec sleep 600");
+    place.write("run1", "trap '' TERM; sleep 8 & exit 1");
+    place.write("run2", "until [ -e paused ]; do sleep 0.1; done; exit 1");
+    let running = instance(&place, &agent, 1, "-fall-back", "sh run$pool");
+    expect_states(&agent, "applied", 1);
+    agent.put("/v1/kv/shop/pool", "1");
+    eventually("it falls back", || starts(&place, "0") == 2);
+
+    agent.put("/v1/kv/shop/pool", "2");
+    eventually("it tries the value", || starts(&place, "2") == 1);
+    thread::sleep(Duration::from_millis(500));
+    running.signal("STOP");
+    place.write("paused", "");
+    thread::sleep(Duration::from_secs(6));
+    running.signal("CONT");
+    eventually("it falls back again", || starts(&place, "0") == 3);
+}

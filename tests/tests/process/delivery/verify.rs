@@ -1,5 +1,6 @@
 //! `tribune kv apply -verify` and `-service`.
 
+use tribune_tests::agent::Agent;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::delivery::Workplace;
 
@@ -49,4 +50,34 @@ fn a_failing_check_or_a_signal_rolls_a_change_back_but_never_a_later_edit() {
     running.ends(1, "NOT rolled back: another writer has changed shop/pool");
     assert_eq!(agent.run(&["kv", "get", "-recurse", "shop/"]), "shop/new:y\nshop/pool:30\n");
     apply("-verify=shop -service=web -soak=1s").ends(0, "Success!");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_change_is_no_success_if_it_is_unread_replaced_or_fails_later() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let apply = |flags: &str| place.spawn(&format!("kv apply -verify=shop -prefix={flags} c"), &[]);
+    agent.put("/v1/kv/shop/pool", "10");
+    agent.put("/v1/kv/shop/size", "1");
+    place.write("c/pool", "20");
+    place.write("in", "{{ key `shop/pool` }} {{ key `shop/size` }}");
+    let program = "-exec=until [ -e crash ]; do sleep 0.1; done; exit 3";
+    let all = [("a", program), ("b", "-exec=")].map(|(id, it)| {
+        place.spawn(&format!("template -report=shop -min-healthy-time=0s -template=in:{id}"), &[it])
+    });
+    expect_states(&agent, "applied", 2);
+    apply("shpo").ends(1, "check -prefix");
+
+    let running = apply("shop -prune");
+    running.expect(r#"the key "shop/size" is deleted"#);
+    agent.put("/v1/kv/shop/size", "2");
+    running.ends(1, "not verified, and not rolled back: another writer has changed shop/size");
+
+    place.write("c/pool", "30");
+    let running = apply("shop -soak=10m -grace=10m");
+    running.expect("2 of 2 applied; watching");
+    place.write("crash", "");
+    running.ends(2, "exit status 3");
+    drop(all);
 }

@@ -62,25 +62,13 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     let (orders, inbox) = mpsc::channel(1);
     let (outbox, reports) = watch::channel(None);
     let mut reporter = settings.report.as_ref().map(Reporter::new);
-    let reporting = async {
-        match &mut reporter {
-            Some(reporter) => reporter.run(reports).await,
-            None => pending().await,
-        }
-    };
-    let (address, policy) = (settings.report.clone(), settings.policy);
+    let (id, policy) = (settings.report.as_ref().map(|it| it.id.clone()), settings.policy);
     let delivery = Delivery::new(settings, api);
-    let id = address.as_ref().map(|it| it.id.clone()).unwrap_or_default();
-    let rollout = SharedRollout::new(Rollout::new(id, policy, delivery.good_version()));
-    let mut turns = address
-        .zip(policy.max_parallel)
-        .map(|it| Turns::new(&rollout, outbox.subscribe(), it.0, it.1));
-    let taking_turns = async {
-        match &mut turns {
-            Some(turns) => turns.run().await,
-            None => pending().await,
-        }
-    };
+    let rollout =
+        SharedRollout::new(Rollout::new(id.unwrap_or_default(), policy, delivery.good_version()));
+    let turns = reporter.as_ref().zip(policy.max_parallel);
+    let turns =
+        turns.map(|(reporter, count)| Turns::new(&rollout, outbox.subscribe(), reporter, count));
     let links = Links { orders: &orders, outbox: &outbox, reload: &reload, rollout: &rollout };
     let mut delivering = pin!(async {
         if let Some(code) = deliver(delivery, &links, load).await {
@@ -92,8 +80,8 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
         biased;
         code = program::run(supervisor, &mut signals, inbox, &reload, &rollout) => code,
         () = &mut delivering => unreachable!("the supervisor still takes orders"),
-        never = reporting => match never {},
-        never = taking_turns => match never {},
+        never = if_any(reporter.as_mut().map(|it| it.run(reports))) => match never {},
+        never = if_any(turns.as_ref().map(Turns::run)) => match never {},
     };
     // The commands of the installed files run to their end, unless a second signal arrives.
     tokio::select! {
@@ -109,6 +97,14 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
         reporter.leave(failure).await;
     }
     Ok(code)
+}
+
+/// Without a task, this never ends.
+async fn if_any<T>(task: Option<impl Future<Output = T>>) -> T {
+    match task {
+        Some(task) => task.await,
+        None => pending().await,
+    }
 }
 
 /// Returns an exit code, or `None` if the program is left to run to its end.

@@ -47,13 +47,17 @@ pub(crate) type Outbox = Option<(ApiClient, Report)>;
 /// Holds the key of this instance.
 #[derive(Debug)]
 pub(crate) struct Reporter {
+    pub(crate) address: Address,
     key: String,
     session: Option<Session>,
+    /// `None` while the session may have ended.
+    pub(crate) session_id: watch::Sender<Option<String>>,
 }
 
 impl Reporter {
-    pub(crate) fn new(Address { name, id }: &Address) -> Self {
-        Self { key: reports_of(name) + id, session: None }
+    pub(crate) fn new(address: &Address) -> Self {
+        let key = reports_of(&address.name) + &address.id;
+        Self { address: address.clone(), key, session: None, session_id: watch::Sender::new(None) }
     }
 
     /// Writes each new report, and the last one again after the session was lost. Cancel safe.
@@ -88,6 +92,7 @@ impl Reporter {
             tokio::select! {
                 Ok(()) = outbox.changed() => {}
                 _ = lost => {
+                    self.session_id.send_replace(None);
                     if let Some(session) = &self.session && !session.renew().await {
                         self.session = None;
                     }
@@ -107,6 +112,7 @@ impl Reporter {
             }
         };
         session.api = api;
+        self.session_id.send_if_modified(|it| it.replace(session.id.clone()) != *it);
         let body = serde_json::to_string(report).map_err(|it| it.to_string())?;
         let reply = session.api.put_key(&self.key, &[("acquire", &session.id)], body).await;
         let is_held = reply.and_then(Reply::applied).map_err(|it| it.to_string())?;

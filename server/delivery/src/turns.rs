@@ -1,27 +1,24 @@
 //! Gets from the cluster what a [`Rollout`] needs.
 //!
 //! Each turn is a lock with a queue, and an instance chooses one by the hash of its id. So a handover wakes one
-//! instance, where a semaphore would wake all of them.
+//! instance, where a semaphore would wake all of them. It uses the session of its report, so waiting costs no request.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
-use std::future::pending;
 use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tribune_api::delivery::rollout_of;
 use tribune_base::hash::fnv1a;
 use tribune_client::follow::BlockingQuery;
 use tribune_client::kv::{self, Pair};
 use tribune_client::retry::Retry;
-use tribune_client::session::{Session, Settings};
 use tribune_client::{ApiClient, RequestError};
 
 use crate::log::Level;
-use crate::report::{Address, Outbox, TTL};
+use crate::report::{Address, Outbox, Reporter, TTL};
 use crate::rollout::{FailedChange, Need, Rollout};
 
 /// The machine, as the parts of the process share it.
@@ -40,9 +37,7 @@ pub(crate) struct Turns<'a> {
     outbox: watch::Receiver<Outbox>,
     address: Address,
     lock: String,
-    /// It exists only while the instance waits for its turn or has it.
-    session: Option<Session>,
-    releases: JoinSet<()>,
+    session: watch::Receiver<Option<String>>,
 }
 
 /// How many failures are kept. Only instances that lag, or that read other prefixes, need more than the last one.
@@ -81,67 +76,108 @@ impl<'a> Turns<'a> {
     pub(crate) fn new(
         shared: &'a SharedRollout,
         outbox: watch::Receiver<Outbox>,
-        address: Address,
+        reporter: &Reporter,
         count: u64,
     ) -> Self {
+        let address = reporter.address.clone();
         let lock =
             format!("{}turn-{}", rollout_of(&address.name), fnv1a(address.id.as_bytes()) % count);
-        Self { shared, outbox, address, lock, session: None, releases: JoinSet::new() }
+        Self { shared, outbox, address, lock, session: reporter.session_id.subscribe() }
     }
 
-    /// Cancel safe.
-    pub(crate) async fn run(&mut self) -> Infallible {
-        let mut needs = self.shared.need.subscribe();
-        loop {
-            let need = needs.borrow_and_update().clone();
-            self.shared.set_obstacle(None);
-            tokio::select! {
-                biased;
-                _ = needs.changed() => {}
-                () = self.meet(&need) => drop(needs.changed().await),
+    pub(crate) async fn run(&self) -> Infallible {
+        let sharing = async {
+            let mut needs = self.shared.need.subscribe();
+            loop {
+                self.shared.set_obstacle(None);
+                tokio::select! {
+                    biased;
+                    _ = needs.changed() => {}
+                    () = self.share_failures() => drop(needs.changed().await),
+                }
             }
+        };
+        tokio::select! {
+            never = sharing => never,
+            never = self.take_turns() => never,
         }
     }
 
-    /// Records a failure, and only then frees the turn. If the cluster is down, the session ends by its TTL.
-    pub(crate) async fn leave(mut self) {
-        let need = self.shared.machine.borrow().need();
-        if !matches!(need, Need::Record(_)) || timeout(TTL, self.meet(&need)).await.is_ok() {
-            self.release();
-            _ = timeout(Duration::from_secs(1), self.releases.join_all()).await;
+    /// Records a failure. Call this before the session ends, because that frees the turn.
+    pub(crate) async fn leave(self) {
+        if matches!(*self.shared.need.borrow(), Need::Record(_)) {
+            _ = timeout(TTL, self.share_failures()).await;
         }
     }
 
-    async fn meet(&mut self, need: &Need) {
-        if matches!(need, Need::Nothing | Need::Failures) {
-            self.release();
-        }
-        let mut retry = Retry::default();
+    /// Records the own failure, or follows those of others, if the machine needs that.
+    async fn share_failures(&self) {
+        let (need, mut retry) = (self.shared.need.borrow().clone(), Retry::default());
         loop {
             retry.wait().await;
-            let newest = self.outbox.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-            let Some((api, _)) = newest else { return };
-            let result = match need {
-                Need::Nothing => Ok(()),
+            let api = present(&mut self.outbox.clone()).await.0;
+            let result = match &need {
+                Need::Nothing | Need::Turn(_) => Ok(()),
                 Need::Failures => self.follow(&api).await.map_err(|it| it.to_string()),
-                Need::Turn(_) => self.hold(&api, need).await,
-                Need::Record(failure) => {
-                    self.keeping_turn(in_time(TTL, self.record(&api, failure))).await
-                }
+                Need::Record(failure) => in_time(TTL, self.record(&api, failure)).await,
             };
             let Err(error) = result else { return };
-            let error =
-                format!("cannot take turns through {}: {error}", rollout_of(&self.address.name));
-            self.shared.change(Rollout::on_turn_lost);
-            if self.shared.set_obstacle(Some(&error)) {
-                Level::Warn.log(error);
-            }
-            if let Some(session) = &self.session
-                && timeout(TTL / 3, session.renew()).await == Ok(false)
-            {
-                self.session = None;
-            }
+            self.on_error(&error);
             retry.fail(&api);
+        }
+    }
+
+    /// A request whose outcome is unknown may have got the lock. So a turn is always taken and released, also if it is
+    /// no longer needed.
+    async fn take_turns(&self) -> Infallible {
+        let (mut sessions, mut retry) = (self.session.clone(), Retry::default());
+        loop {
+            retry.wait().await;
+            if retry.failures() == 0 {
+                _ = self.shared.need.subscribe().wait_for(|it| matches!(it, Need::Turn(_))).await;
+            }
+            let (session, (api, _)) =
+                (present(&mut sessions).await, present(&mut self.outbox.clone()).await);
+            let result = tokio::select! {
+                biased;
+                _ = sessions.changed() => Err("the session may have ended".to_owned()),
+                result = self.take_turn(&api, &session) => result,
+            };
+            if let Err(error) = result {
+                self.shared.change(Rollout::on_turn_lost);
+                self.on_error(&error);
+                retry.fail(&api);
+            }
+        }
+    }
+
+    async fn take_turn(&self, api: &ApiClient, session: &str) -> Result<(), String> {
+        let put = async |query: &[(&str, &str)]| {
+            api.put_key(&self.lock, query, self.address.id.clone()).await?.applied()
+        };
+        // Consul has no queue, and answers at once.
+        while !in_time(QUEUE.1, put(&[("acquire", session), ("queue", QUEUE.0)])).await? {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.shared.set_obstacle(None);
+        let need = self.shared.need.borrow().clone();
+        let is_wanted = matches!(need, Need::Turn(_));
+        if is_wanted {
+            let read =
+                async { decode(api.read_key(&failures_key(&self.address.name)).await?.as_ref()) };
+            let failures = in_time(TTL, read).await?;
+            self.shared.tell(|it| it.on_met(&need, failures));
+        }
+        let keeps = |it: &Need| is_wanted && *it == need || matches!(it, Need::Record(_));
+        _ = self.shared.need.subscribe().wait_for(|it| !keeps(it)).await;
+        in_time(TTL, put(&[("release", session)])).await.map(drop)
+    }
+
+    fn on_error(&self, error: &str) {
+        let error =
+            format!("cannot take turns through {}: {error}", rollout_of(&self.address.name));
+        if self.shared.set_obstacle(Some(&error)) {
+            Level::Warn.log(error);
         }
     }
 
@@ -152,34 +188,6 @@ impl<'a> Turns<'a> {
             let failures = decode(query.next().await?.pairs()?.first())?;
             self.shared.tell(|it| it.on_met(&Need::Failures, failures));
         }
-    }
-
-    /// Waits for the turn, and keeps it. Returns only after an error.
-    async fn hold(&mut self, api: &ApiClient, need: &Need) -> Result<(), String> {
-        let name = format!("Turn of {} in {}", self.address.id, self.address.name);
-        let settings = Settings { name, ttl: TTL, lock_delay: Duration::ZERO, deletes_keys: false };
-        let session = match &mut self.session {
-            Some(session) => session,
-            none => none.insert(in_time(TTL, Session::create(api, &settings)).await?),
-        };
-        session.api = api.clone();
-        let id = session.id.clone();
-        let query = [("acquire", &*id), ("queue", QUEUE.0)];
-        let acquire =
-            async || api.put_key(&self.lock, &query, self.address.id.clone()).await?.applied();
-        let read =
-            async { decode(api.read_key(&failures_key(&self.address.name)).await?.as_ref()) };
-        self.keeping_turn(async {
-            // Consul has no queue, and answers at once.
-            while !in_time(QUEUE.1, acquire()).await? {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-            let failures = in_time(TTL, read).await?;
-            self.shared.set_obstacle(None);
-            self.shared.tell(|it| it.on_met(need, failures));
-            pending().await
-        })
-        .await
     }
 
     async fn record(&self, api: &ApiClient, failure: &FailedChange) -> Result<(), RequestError> {
@@ -201,26 +209,11 @@ impl<'a> Turns<'a> {
             }
         }
     }
+}
 
-    async fn keeping_turn(
-        &self,
-        work: impl Future<Output = Result<(), String>>,
-    ) -> Result<(), String> {
-        let Some(session) = &self.session else { return work.await };
-        tokio::select! {
-            biased;
-            why = session.keep_alive() => Err(why.to_owned()),
-            result = work => result,
-        }
-    }
-
-    /// No session is used after its release, because a late request could end it during the next turn.
-    fn release(&mut self) {
-        while self.releases.try_join_next().is_some() {}
-        if let Some(session) = self.session.take() {
-            self.releases.spawn_local(async move { _ = timeout(TTL, session.destroy()).await });
-        }
-    }
+async fn present<T: Clone>(values: &mut watch::Receiver<Option<T>>) -> T {
+    let value = values.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    value.expect("the sender lasts as long as the process")
 }
 
 pub(crate) fn failures_key(application: &str) -> String {

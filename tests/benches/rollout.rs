@@ -45,7 +45,7 @@ fn main() {
                 "template -template=in:out{} -report=shop -max-parallel=1 -min-healthy-time=0s",
                 instances.len()
             );
-            instances.push(place.spawn_at(agent, &line, &[]));
+            instances.push(place.spawn(&line, &["-consul-token", agent.token.as_ref().unwrap()]));
         }
         agent.run(&["delivery", "status", "-wait", &format!("-instances={count}"), "shop"]);
         let work = || {
@@ -56,7 +56,11 @@ fn main() {
         for round in 1..=3 {
             place.write("shop/pool", (count + round).to_string());
             let (before, time, after) = (work(), apply("shop", "-verify=shop"), work());
-            let [agents, own, writes] = [0, 1, 2].map(|n| (after[n] - before[n]) / count as f64);
+            // Idle instances renew their sessions too, so the work of an equal time without a change is subtracted.
+            std::thread::sleep(time);
+            let idle = work();
+            let added = |n: usize| (after[n] - before[n]) - (idle[n] - after[n]);
+            let [agents, own, writes] = [0, 1, 2].map(|n| added(n) / count as f64);
             println!(
                 "{count} instances: {time:.1?}. For each: {writes:.1} writes, {agents:.1} ms of CPU in agents, {own:.1} ms in itself"
             );

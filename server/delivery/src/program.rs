@@ -33,14 +33,18 @@ pub(crate) async fn run(
 ) -> u8 {
     let (mut started, mut unanswered, mut loaded_at) = (None, None, None);
     loop {
+        // An order for a program that has ended would be lost, so it waits until its last process is gone.
+        let takes_orders =
+            supervisor.is_steady() && !matches!(started, Some(Started { falls_back: Some(_), .. }));
         let action = tokio::select! {
             biased;
             signal = signals.next() => supervisor.on_signal(signal),
-            code = end(&mut started, supervisor.is_steady(), rollout) => match code {
-                Some(code) => supervisor.on_end(code),
-                None => supervisor.on_fall_back(),
+            end = next_end(&mut started, supervisor.is_steady(), rollout) => match end {
+                End::OfLeader => None,
+                End::Exit(code) => supervisor.on_end(code),
+                End::FallBack => supervisor.on_fall_back(),
             },
-            Some(order) = orders.recv(), if supervisor.is_steady() => match order {
+            Some(order) = orders.recv(), if takes_orders => match order {
                 Order::Run { program, has_changes, done } => {
                     unanswered = Some(done);
                     supervisor.on_run(*program, has_changes)
@@ -87,12 +91,15 @@ struct Started {
     falls_back: Option<bool>,
 }
 
-/// Waits for the end of the program, removes it, and returns its exit code. `None`: it falls back. Cancel safe.
-async fn end(
-    running: &mut Option<Started>,
-    is_unasked: bool,
-    rollout: &SharedRollout,
-) -> Option<u8> {
+enum End {
+    /// The program has ended by itself. One of the others follows when the processes that it has left behind are gone.
+    OfLeader,
+    Exit(u8),
+    FallBack,
+}
+
+/// Waits for the end of the program, and removes it. Cancel safe.
+async fn next_end(running: &mut Option<Started>, is_unasked: bool, rollout: &SharedRollout) -> End {
     let Some(Started { group, falls_back }) = running else { return pending().await };
     // The processes that it leaves behind can outlast the trial.
     let status = group.wait_for_leader().await.expect("only the group waits for its leader");
@@ -103,6 +110,7 @@ async fn end(
         if *falls_back.insert(rollout.tell(|it| it.on_exit(failure))) || status.signal().is_some() {
             Level::Warn.log(error);
         }
+        return End::OfLeader;
     }
     let status = group.wait().await.expect("only the group waits for its leader");
     if group.was_killed() {
@@ -110,7 +118,11 @@ async fn end(
     }
     let stays = is_unasked && *falls_back == Some(true);
     *running = None;
-    (!stays).then(|| if is_interrupted { INTERRUPTED } else { exit_code(status) })
+    if stays {
+        End::FallBack
+    } else {
+        End::Exit(if is_interrupted { INTERRUPTED } else { exit_code(status) })
+    }
 }
 
 /// How long a program gets no signal while it loads its files. `HAProxy` would drop it, also the one to stop.

@@ -46,7 +46,7 @@ pub(super) fn expect_states(agent: &Agent, state: &str, count: usize) {
 
 fn serves(address: SocketAddr) -> bool {
     let answer = TcpStream::connect(address).and_then(|mut it| {
-        it.write_all(b"GET /starts HTTP/1.0\r\n\r\n").and_then(|()| io::read_to_string(it))
+        it.write_all(b"HEAD /starts HTTP/1.0\r\n\r\n").and_then(|()| io::read_to_string(it))
     });
     answer.is_ok_and(|it| it.contains(" 200 OK"))
 }
@@ -242,4 +242,20 @@ fn a_failure_counts_although_a_child_lingers_or_the_instance_is_paused() {
     thread::sleep(Duration::from_secs(6));
     running.signal("CONT");
     eventually("it falls back again", || starts(&place, "0") == 3);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_program_that_dies_of_its_reload_starts_again_with_the_good_file() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    agent.put("/v1/kv/shop/pool", "10");
+    place.write("in", "{{ key `shop/pool` }}\n");
+    let program =
+        "-exec=cat out >> starts; trap '' TERM USR1; sleep 600 & trap 'exit 1' TERM USR1; wait";
+    let line = "template -template=in:out -report=shop -fall-back -exec-reload-signal=SIGUSR1 -exec-kill-timeout=2s";
+    let _running = place.spawn(line, &[program]);
+    expect_states(&agent, "applied", 1);
+    agent.put("/v1/kv/shop/pool", "ten");
+    place.expect("starts", "10\n10\n");
 }

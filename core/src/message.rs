@@ -12,8 +12,8 @@ use crate::rpc::Channel;
 pub enum ServerMessage {
     /// A Raft message. The sender belongs to this cluster.
     Raft(ClusterId, raft::Message),
-    /// A Raft message that grants a vote to this server. Another candidate may have got its address, and must
-    /// not count the vote. Earlier releases read it as [`Raft`](Self::Raft).
+    /// A Raft message that holds only for this server: a granted vote, or a heartbeat. Another server may have got
+    /// its address. Earlier releases read it as [`Raft`](Self::Raft).
     Vote(ClusterId, raft::Message, ServerId),
     /// A message of servers that bootstrap or join a cluster.
     Bootstrap(BootstrapMessage),
@@ -35,7 +35,11 @@ impl ServerMessage {
         cluster: ClusterId,
         message: raft::Message,
     ) -> Self {
-        if matches!(message, raft::Message::RequestVoteResponse { granted: true, .. }) {
+        if matches!(
+            message,
+            raft::Message::RequestVoteResponse { granted: true, .. }
+                | raft::Message::Heartbeat { .. }
+        ) {
             Self::Vote(cluster, message, to)
         } else {
             Self::Raft(cluster, message)

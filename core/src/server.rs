@@ -166,12 +166,19 @@ impl Server {
     fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: ServerMessage) {
         let consensus = &mut self.consensus;
         if bug!(M09)
-            && let (ServerMessage::Raft(cluster, _), None) = (&message, consensus.cluster())
+            && let (ServerMessage::Raft(cluster, _) | ServerMessage::Vote(cluster, ..), None) =
+                (&message, consensus.cluster())
         {
             consensus.on_admitted(*cluster);
         }
         match message {
-            ServerMessage::Vote(.., candidate) if candidate != consensus.raft().id() => {}
+            ServerMessage::Vote(cluster, mut message, to) if to != consensus.raft().id() => {
+                // That server has acknowledged this index. This one would conclude that it has lost entries.
+                if let raft::Message::Heartbeat { commit, .. } = &mut message {
+                    *commit = (*commit).min(consensus.raft().last().index);
+                    self.on_message(cx, from, ServerMessage::Raft(cluster, message));
+                }
+            }
             ServerMessage::Raft(cluster, message) | ServerMessage::Vote(cluster, message, _)
                 if consensus.cluster() == Some(cluster) =>
             {

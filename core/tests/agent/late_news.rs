@@ -327,7 +327,10 @@ fn a_server_that_is_removed_during_its_first_copy_after_a_recovery_is_added_agai
 }
 
 fn is_later_part_of_a_copy(sent: &Sent) -> bool {
-    let Sent::Message(ServerMessage::Raft(_, message)) = sent else { return false };
+    let Sent::Message(ServerMessage::Raft(_, message) | ServerMessage::Vote(_, message, _)) = sent
+    else {
+        return false;
+    };
     let is_large = |it: &Entry| matches!(&it.payload, Payload::Command(it) if 100_000 < it.len());
     matches!(message, Message::InstallSnapshot { offset: 1.., .. })
         || matches!(message, Message::AppendEntries { prev_log, entries, .. }

@@ -20,21 +20,17 @@ fn receive(input: impl FnOnce(&Agent) -> Input) -> (Agent, Vec<Output>) {
     (agent, outputs)
 }
 
-fn follows_heartbeat_of(role: Role) -> bool {
+fn heartbeat(commit: Index) -> Message {
     let (term, round) = (Term(9), Round { serial: 1, sent: Instant::START });
-    let message = Message::Heartbeat {
-        term,
-        round,
-        commit: Index(0),
-        horizon: Index(0),
-        abandoned: 0,
-        lease_ms: None,
-    };
+    Message::Heartbeat { term, round, commit, horizon: commit, abandoned: 0, lease_ms: None }
+}
+
+fn follows_heartbeat_of(role: Role) -> bool {
     let (agent, _) = receive(|agent| {
-        let message = ServerMessage::Raft(agent.clusters()[0], message);
+        let message = ServerMessage::Raft(agent.clusters()[0], heartbeat(Index(0)));
         Input::Message { from: ServerId(2), peer: Peer { role, node: None }, message }
     });
-    agent.raft().term() == term
+    agent.raft().term() == Term(9)
 }
 
 #[test]
@@ -55,6 +51,19 @@ fn a_server_ignores_a_vote_for_the_previous_holder_of_its_address() {
         agent.raft().term() == Term(9)
     };
     assert_eq!([true, false].map(is_received), [true, false]);
+}
+
+#[test]
+fn a_heartbeat_for_the_previous_holder_of_an_address_shows_no_loss_of_entries() {
+    let repairs = |is_own: bool| {
+        let (agent, _) = receive(|agent| {
+            let to = if is_own { agent.raft().id() } else { ServerId(3) };
+            let message = ServerMessage::Vote(agent.clusters()[0], heartbeat(Index(99)), to);
+            Input::Message { from: ServerId(2), peer: Peer::UNPROVEN, message }
+        });
+        agent.raft().is_repairing()
+    };
+    assert_eq!([true, false].map(repairs), [true, false]);
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -40,9 +40,9 @@ fn no_command_takes_forbidden_data_for_missing() {
             assert!(running.log().contains("token") && !place.dir.join("out").exists(), "{line}");
         }
     }
-    let mut running =
+    let running =
         start("env -once -prefix=common/ -prefix=unused/ printenv currency", &token.secret);
-    assert_eq!((running.wait(), &*running.log()), (Some(0), "EUR\n"));
+    assert_eq!(running.ends(0, "there are no keys under \"unused/\"\nEUR\n").lines().count(), 2);
 
     let wide = Token::new(&all.client, r#"key_prefix "" { policy = "read" }"#);
     place.write("program", "echo $currency >> out; exec sleep 1000");

@@ -302,7 +302,6 @@ fn registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
         checks: vec![serf_health(&member.name, true)],
         // The agent of the node registers its metadata and tagged addresses itself.
         skip_node_update: same_node,
-        ..Registration::default()
     });
     // The catalog refuses a node name that belongs to another node with passing `serfHealth`. The pool has
     // given the name to this member, so the other node has failed. Record that first.

@@ -13,6 +13,15 @@ use tribune_core::{Call, PoolKind, Reply};
 pub use crate::address::{resolve, with_port};
 use crate::handle::AgentHandle;
 
+/// Which addresses an attempt needs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Target {
+    /// Those of a whole source.
+    Source(Source),
+    /// Those of the [provider](Joiner::with_providers) with this number.
+    Provider(usize),
+}
+
 /// Joins a pool, and joins it again while members are missing. `addresses` returns what a source stands for
 /// now, and `on_ready` is called at [`Report::Ready`]. Returns the last error if the agent gives up.
 pub async fn stay_joined<F>(
@@ -24,41 +33,69 @@ pub async fn stay_joined<F>(
 where
     F: Future<Output = Result<Vec<SocketAddr>, String>> + Send + 'static,
 {
+    let addresses = |target| match target {
+        Target::Source(source) => addresses(source),
+        Target::Provider(_) => unreachable!("the joiner has no providers"),
+    };
+    stay_joined_with_providers(agent, pool, settings, 0, addresses, on_ready).await
+}
+
+/// Like [`stay_joined`], if `retry_join` has this number of [providers](Joiner::with_providers).
+pub async fn stay_joined_with_providers<F>(
+    agent: &AgentHandle,
+    pool: PoolKind,
+    settings: Settings,
+    providers: usize,
+    addresses: impl Fn(Target) -> F,
+    on_ready: impl Fn(),
+) -> String
+where
+    F: Future<Output = Result<Vec<SocketAddr>, String>> + Send + 'static,
+{
     let started = tokio::time::Instant::now();
     let now = || Instant::from_start(started.elapsed());
-    let (mut joiner, mut attempts) = (Joiner::new(settings, now()), JoinSet::new());
+    let mut joiner = Joiner::new(settings, now()).with_providers(pool, providers);
+    let mut attempts = JoinSet::new();
+    let attempt = |target| {
+        let (agent, addrs) = (agent.clone(), addresses(target));
+        async move { (target, join_target(&agent, pool, target, addrs.await).await) }
+    };
     loop {
+        while let Some(number) = joiner.poll_provider(now()) {
+            attempts.spawn(attempt(Target::Provider(number)));
+        }
         while let Some(action) = joiner.poll(now()) {
             let Action::Join(source) = action else {
                 let Ok(reply) = agent.submit(Call::NeedsRejoin { pool }).await else { break };
                 joiner.on_checked(now(), matches!(reply, Reply::NeedsRejoin(true)));
                 continue;
             };
-            let (agent, addrs) = (agent.clone(), addresses(source));
-            attempts.spawn(async move {
-                (source, join_from(&agent, (pool, source), addrs.await).await)
-            });
+            attempts.spawn(attempt(Target::Source(source)));
         }
         let wait = joiner.poll_timeout().since(now());
-        let (source, result) = tokio::select! {
+        let (target, result) = tokio::select! {
             biased;
             Some(Ok(ended)) = attempts.join_next() => ended,
             () = sleep(wait), if joiner.poll_timeout() != Instant::NEVER => continue,
             else => pending().await,
         };
-        let (report, pool) = (joiner.on_joined(now(), source, result.is_ok()), pool.name());
+        let report = match target {
+            Target::Source(source) => joiner.on_joined(now(), source, result.is_ok()),
+            Target::Provider(number) => joiner.on_provider_joined(now(), number, result.is_ok()),
+        };
+        let (pool, is_stored) = (pool.name(), target == Target::Source(Source::Stored));
         match (report, result) {
-            (Some(Report::GiveUp), Err(why)) => return why,
+            (Some(Report::GiveUp), Err(why)) => return why.to_string(),
             (Some(Report::Retry(pause)), Err(why)) => {
                 warn!(pool, retry_in = ?pause, "no member could be joined: {why}");
             }
             (Some(Report::Missing(pause)), Err(why)) => {
                 warn!(pool, retry_in = ?pause, "servers are missing in the gossip pool, and no address could be joined: {why}");
             }
-            (_, Ok(())) if source == Source::Stored => {
+            (_, Ok(())) if is_stored => {
                 info!(pool, "joined the pool again at an address from before the restart");
             }
-            (_, Err(why)) if source == Source::Stored && why != NO_ADDRESS => {
+            (_, Err(Failure::Other(_))) if is_stored => {
                 warn!(pool, "none of the members from before the restart could be joined");
             }
             (Some(Report::Ready), Ok(())) => info!(pool, "joined the pool"),
@@ -81,19 +118,29 @@ pub async fn join(
     pool: PoolKind,
     addrs: Result<Vec<SocketAddr>, String>,
 ) -> Result<(), String> {
-    join_from(agent, (pool, Source::All), addrs).await
+    join_target(agent, pool, Target::Source(Source::All), addrs).await.map_err(|it| it.to_string())
 }
 
-async fn join_from(
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("no address to join")]
+    NoAddress,
+    #[error("{0}")]
+    Other(String),
+}
+
+async fn join_target(
     agent: &AgentHandle,
-    (pool, source): (PoolKind, Source),
+    pool: PoolKind,
+    target: Target,
     addrs: Result<Vec<SocketAddr>, String>,
-) -> Result<(), String> {
-    let mut error = NO_ADDRESS.to_owned();
-    for addrs in addrs?.chunks(AT_ONCE_MAX) {
+) -> Result<(), Failure> {
+    let source = if let Target::Source(it) = target { it } else { Source::All };
+    let mut error = Failure::NoAddress;
+    for addrs in addrs.map_err(Failure::Other)?.chunks(AT_ONCE_MAX) {
         match agent.submit(source.call(pool, addrs.to_vec())).await {
             Ok(_) => return Ok(()),
-            Err(it) => error = it.to_string(),
+            Err(it) => error = Failure::Other(it.to_string()),
         }
     }
     Err(error)
@@ -101,5 +148,3 @@ async fn join_from(
 
 /// Gossip has room for twice as many exchanges. Further addresses are tried if none of these answers.
 const AT_ONCE_MAX: usize = 32;
-
-const NO_ADDRESS: &str = "no address to join";

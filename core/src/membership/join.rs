@@ -28,6 +28,8 @@ pub struct Joiner {
     /// When [`Source::Names`] may be tried again.
     names_at: Instant,
     check_at: Instant,
+    /// When each provider is tried by itself. Never during an attempt, or after a success.
+    providers_at: Vec<Instant>,
 }
 
 /// The configuration of a [`Joiner`].
@@ -100,7 +102,38 @@ impl Joiner {
             pause: settings.quick(),
             names_at: now + NAMES_PAUSE,
             check_at,
+            providers_at: Vec::new(),
         }
+    }
+
+    /// In the WAN, each provider or command in `retry_join` may stand for a datacenter that no other one knows. So each
+    /// of these `count` entries is tried until it has succeeded once.
+    #[must_use]
+    pub fn with_providers(self, pool: PoolKind, count: usize) -> Self {
+        let Settings { has_names, retry, .. } = self.settings;
+        let is_needed = pool == PoolKind::Wan && (has_names || 1 < count);
+        let count = if is_needed { count } else { 0 };
+        Self { providers_at: vec![self.started + retry.interval; count], ..self }
+    }
+
+    /// The number of a provider whose addresses are to be joined now. Call [`Self::on_provider_joined`] afterwards.
+    pub fn poll_provider(&mut self, now: Instant) -> Option<usize> {
+        let number = self.providers_at.iter().position(|it| *it <= now)?;
+        self.providers_at[number] = Instant::NEVER;
+        Some(number)
+    }
+
+    /// An attempt with one provider has ended.
+    pub fn on_provider_joined(
+        &mut self,
+        now: Instant,
+        number: usize,
+        succeeded: bool,
+    ) -> Option<Report> {
+        (!succeeded).then(|| {
+            self.providers_at[number] = now + self.settings.retry.interval;
+            Report::Retry(self.settings.retry.interval)
+        })
     }
 
     /// The next action that is due.
@@ -119,7 +152,8 @@ impl Joiner {
 
     /// When to call [`Self::poll`] again, if no action ends before.
     pub fn poll_timeout(&self) -> Instant {
-        if self.failures.is_some() { self.check_at.min(self.retry_at) } else { self.check_at }
+        let retry_at = self.failures.map(|_| self.retry_at);
+        self.providers_at.iter().copied().chain(retry_at).fold(self.check_at, Instant::min)
     }
 
     /// The agent has said whether it misses members.
@@ -299,6 +333,24 @@ mod tests {
     fn without_retry_join_only_the_stored_members_are_tried() {
         let settings = Settings { has_commands: false, ..settings(true, false, 0) };
         assert_eq!(play(settings, Source::Stored, |_| true), (vec![0], vec![(0, Report::Ready)]));
+    }
+
+    #[test]
+    fn in_the_wan_each_provider_is_tried_until_it_has_succeeded() {
+        let attempts = |pool, count| {
+            let joiner = Joiner::new(settings(false, false, 0), Instant::START);
+            let (mut joiner, mut attempts) = (joiner.with_providers(pool, count), Vec::new());
+            for second in 0..200 {
+                let now = Instant::START + Duration::from_secs(second);
+                while let Some(number) = joiner.poll_provider(now) {
+                    attempts.push((second, number));
+                    joiner.on_provider_joined(now, number, number == 0 || 70 < second);
+                }
+            }
+            attempts
+        };
+        assert_eq!(attempts(PoolKind::Wan, 2), [(30, 0), (30, 1), (60, 1), (90, 1)]);
+        assert_eq!([attempts(PoolKind::Wan, 1), attempts(PoolKind::Lan, 2)], [[], []]);
     }
 
     #[test]

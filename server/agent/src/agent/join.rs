@@ -5,13 +5,13 @@ use std::process::Stdio;
 
 use tokio::process::Command;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
 use tribune_io::handle::AgentHandle;
-use tribune_io::join::{join, resolve, stay_joined};
+use tribune_io::join::{Target, join, resolve, stay_joined_with_providers};
 
 use super::rejoin::StoredMembers;
 use super::{Failed, settings, systemd};
@@ -108,13 +108,18 @@ impl Pool {
             has_commands: !commands.is_empty(),
             retry: self.retry_policy,
         };
-        let addresses = |source| {
-            let sources = if source == Source::Names { names.clone() } else { self.retry.clone() };
+        let addresses = |target| {
+            let sources = match target {
+                Target::Source(Source::Stored) => None,
+                Target::Source(Source::All) => Some(self.retry.clone()),
+                Target::Source(Source::Names) => Some(names.clone()),
+                Target::Provider(number) => Some(commands[number..=number].to_vec()),
+            };
             let (stored, port) = (self.stored.clone(), self.port);
             async move {
-                match source {
-                    Source::Stored => Ok(stored.map(|it| it.read()).unwrap_or_default()),
-                    Source::All | Source::Names => all_addresses(&sources, port).await,
+                match sources {
+                    Some(sources) => all_addresses(&sources, port).await,
+                    None => Ok(stored.map(|it| it.read()).unwrap_or_default()),
                 }
             }
         };
@@ -123,32 +128,16 @@ impl Pool {
                 tokio::spawn(systemd::ready(agent.clone()));
             }
         };
-        let _others = self.join_each_datacenter(agent);
-        let why = stay_joined(agent, (self.pool, settings), addresses, on_ready).await;
+        let why = stay_joined_with_providers(
+            agent,
+            self.pool,
+            settings,
+            commands.len(),
+            addresses,
+            on_ready,
+        )
+        .await;
         Failed::new(format!("{}: max join retry exhausted", self.key("retry_join")), why)
-    }
-
-    /// In the WAN, each provider may stand for a datacenter that no other one knows. So each is tried until it has
-    /// succeeded once. Dropping the result stops that.
-    fn join_each_datacenter(&self, agent: &AgentHandle) -> JoinSet<()> {
-        let (pool, port, pause) = (self.pool, self.port, self.retry_policy.interval);
-        let providers = self.retry.iter().filter(|it| matches!(it, JoinSource::Provider(_)));
-        let until_joined = |source: &JoinSource| {
-            let (agent, source) = (agent.clone(), source.clone());
-            async move {
-                loop {
-                    sleep(pause).await;
-                    let Err(why) = join(&agent, pool, addresses(&source, port).await).await else {
-                        return;
-                    };
-                    warn!(pool = pool.name(), retry_in = ?pause, "no member could be joined: {why}");
-                }
-            }
-        };
-        providers
-            .filter(|_| pool == PoolKind::Wan && 1 < self.retry.len())
-            .map(until_joined)
-            .collect()
     }
 
     /// Returns the name of a configuration key for this pool.

@@ -24,6 +24,7 @@
 
 #![deny(unsafe_code)]
 
+mod accept;
 mod account;
 mod address;
 pub mod backup;

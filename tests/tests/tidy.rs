@@ -372,6 +372,7 @@ const IO_LAYERS: &[&str] = &[
     "release",
     "tail",
     "throttle",
+    "accept",
     "account",
     "disk",
     "tls",

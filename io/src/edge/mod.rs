@@ -1,6 +1,5 @@
 //! What clients reach: the listeners of HTTP, DNS and xDS, and all that answers their requests.
 
-mod accept;
 pub mod cache;
 pub mod dns;
 mod download;

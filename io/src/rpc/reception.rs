@@ -10,11 +10,11 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Builder;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribune_base::time::Duration;
 
-use super::serve::ACCEPT_RETRY;
 use super::strangers::Strangers;
+use crate::accept::Acceptor;
 use crate::net::{Listener, Net, Peer, TokioNet};
 
 /// The operating system's network, with a [`Port`] as its listener.
@@ -71,32 +71,23 @@ impl Port {
 
 /// Accepts connections until the agent stops.
 async fn receive(socket: TcpListener, arrivals: mpsc::Sender<Arrival>) {
-    let (mut tasks, silent) = (JoinSet::new(), Strangers::default());
+    let (mut acceptor, silent) = (Acceptor::new(socket, "RPC"), Strangers::default());
     loop {
-        let accepted = tokio::select! {
+        let (stream, address) = tokio::select! {
             biased;
             () = arrivals.closed() => return,
-            _ = tasks.join_next(), if !tasks.is_empty() => continue,
-            accepted = Listener::accept(&socket) => accepted,
+            accepted = acceptor.next() => accepted,
         };
-        match accepted {
-            Ok(connection) => {
-                if arrivals.max_capacity() <= tasks.len() {
-                    silent.close_oldest().await;
-                }
-                tasks.spawn(sort(connection, silent.clone(), arrivals.clone()));
-                yield_now().await;
-            }
-            Err(error) => {
-                _ = arrivals.try_send(Err(error));
-                sleep(ACCEPT_RETRY).await;
-            }
+        if arrivals.max_capacity() <= acceptor.connections() {
+            silent.close_oldest().await;
         }
+        acceptor.spawn(sort(stream, Peer { address }, silent.clone(), arrivals.clone()));
+        yield_now().await;
     }
 }
 
 /// Closes the connection if it is a probe, and passes it on otherwise.
-async fn sort((stream, peer): (TcpStream, Peer), silent: Strangers, to: mpsc::Sender<Arrival>) {
+async fn sort(stream: TcpStream, peer: Peer, silent: Strangers, to: mpsc::Sender<Arrival>) {
     let first = silent.run(timeout(SILENT_MAX, stream.peek(&mut [0]))).await;
     if !matches!(first, Some(Ok(Ok(0) | Err(_)))) {
         _ = to.try_send(stream.into_std().map(|it| (it, peer)));

@@ -8,12 +8,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
 use tribune_base::id::ServerId;
-use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
 use super::alarm::Alarm;
@@ -26,9 +24,10 @@ use super::outbox::Outbox;
 use super::preamble::HandshakeError;
 use super::strangers::Strangers;
 use super::{Limits, Rpc};
+use crate::accept::Acceptor;
 use crate::account::{Account, Share};
 use crate::limit::{Connections, Refusal};
-use crate::net::{self, Listener, Stream};
+use crate::net::{Listener, Stream};
 use crate::tls::enroll;
 
 /// An event on an accepted connection.
@@ -179,38 +178,23 @@ impl Server {
         L: Listener,
         L::Stream: Stream,
     {
-        let mut tasks = JoinSet::new();
+        let mut acceptor = Acceptor::new(listener, "RPC");
         loop {
-            let accepted = tokio::select! {
-                biased;
-                _ = tasks.join_next(), if !tasks.is_empty() => continue,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, net::Peer { address: from })) => {
-                    let mut admitted = self.connections.admit(from.ip());
-                    if matches!(admitted, Err(Refusal::Agent)) {
-                        self.strangers.close_oldest().await;
-                        admitted = self.connections.admit(from.ip());
-                    }
-                    match admitted {
-                        Ok(admitted) => {
-                            let this = self.clone();
-                            tasks.spawn(async move {
-                                this.serve(stream, from.ip()).await;
-                                drop(admitted);
-                            });
-                        }
-                        Err(_) => self.reject(from.ip()),
-                    }
-                }
-                Err(error) => {
-                    // The process probably has no free file descriptors, and another attempt would fail at
-                    // once.
-                    warn!(target: "rpc", %error, "cannot accept a connection from another agent");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                }
+            let (stream, from) = acceptor.next().await;
+            let mut admitted = self.connections.admit(from.ip());
+            if matches!(admitted, Err(Refusal::Agent)) {
+                self.strangers.close_oldest().await;
+                admitted = self.connections.admit(from.ip());
             }
+            let Ok(admitted) = admitted else {
+                self.reject(from.ip());
+                continue;
+            };
+            let this = self.clone();
+            acceptor.spawn(async move {
+                this.serve(stream, from.ip()).await;
+                drop(admitted);
+            });
         }
     }
 
@@ -516,6 +500,3 @@ impl Arriving {
         self.0.as_ref().map(|(_, deadline)| *deadline)
     }
 }
-
-/// The pause after an error of the listener.
-pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);

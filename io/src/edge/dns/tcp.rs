@@ -16,8 +16,9 @@ use tribune_base::rng::Rng;
 use super::costly::Cost;
 use super::recursor::failure;
 use super::{ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at};
+use crate::accept::Acceptor;
 use crate::limit::{Connections, SPARE_IDLE_MAX};
-use crate::net::{Listener, Peer, Stream};
+use crate::net::{Listener, Stream};
 
 /// Accepts and serves the connections of `listener`, without end.
 pub(super) async fn serve<L, S>(listener: L, source: Arc<S>, limits: Connections, seed: u64)
@@ -26,21 +27,13 @@ where
     S: Source,
 {
     let mut rng = Rng::new(seed);
-    let mut connections = JoinSet::new();
+    let mut acceptor = Acceptor::new(listener, "DNS");
     loop {
-        let (stream, Peer { address: from }) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                debug!(%error, "cannot accept a DNS connection");
-                tokio::time::sleep(ERROR_PAUSE).await;
-                continue;
-            }
-        };
-        while connections.try_join_next().is_some() {}
+        let (stream, from) = acceptor.next().await;
         // Close a connection that exceeds a limit at once, so that the client may try another server.
         let Ok(admitted) = limits.admit(from.ip()) else { continue };
         let responder = Responder::new(Arc::clone(&source), rng.draw());
-        connections.spawn(async move {
+        acceptor.spawn(async move {
             let idle_max = if admitted.is_spare { SPARE_IDLE_MAX } else { IDLE_MAX };
             if let Err(error) = connection(stream, responder, from, idle_max).await {
                 debug!(%error, %from, "a DNS connection failed");
@@ -157,6 +150,3 @@ const PACKET_LEN_MAX: usize = 4_096;
 
 /// The server sends the collected responses when they exceed this number of bytes.
 const RESPONSES_LEN_MAX: usize = 64 * 1_024;
-
-/// The pause after an error, because an immediate attempt would fail too.
-const ERROR_PAUSE: Duration = Duration::from_millis(100);

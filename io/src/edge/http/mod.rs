@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tracing::debug;
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
@@ -37,9 +36,9 @@ use tribune_api::{acl, flags};
 use tribune_base::secret::Secret;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
+use crate::accept::Acceptor;
 use crate::account::Share;
 use crate::address;
-use crate::edge::accept;
 use crate::edge::execute::{Execution, execute_counted};
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
@@ -101,17 +100,15 @@ impl Api {
 pub type Reloads = mpsc::Sender<oneshot::Sender<Result<(), String>>>;
 
 /// Accepts and serves connections until `stop` is true. Returns when all responses are sent.
-pub async fn listen<L>(mut listener: L, api: Arc<Api>, mut stop: watch::Receiver<bool>)
+pub async fn listen<L>(listener: L, api: Arc<Api>, mut stop: watch::Receiver<bool>)
 where
     L: Listener,
     L::Stream: Stream,
 {
     let mut refusals = Refusals::default();
-    let mut tasks = JoinSet::new();
+    let mut acceptor = Acceptor::new(listener, "HTTP");
     let mut is_refusing = false;
-    while let Some((stream, from)) =
-        accept::next(&mut listener, "HTTP", &mut tasks, &mut stop).await
-    {
+    while let Some((stream, from)) = acceptor.next_until(&mut stop).await {
         let admitted = match api.admit(from, L::HAS_TLS) {
             Err(Refusal::Agent) if !is_refusing => spare::admit_later(&api, from, L::HAS_TLS).await,
             admitted => admitted,
@@ -120,7 +117,7 @@ where
         match admitted {
             Ok(admitted) => {
                 let (api, stop) = (Arc::clone(&api), stop.clone());
-                tasks.spawn(async move {
+                acceptor.spawn(async move {
                     let remote = Remote { from, is_spare: admitted.0.is_spare };
                     serve(Box::pin(stream), remote, api, stop).await;
                     drop(admitted);
@@ -128,13 +125,13 @@ where
             }
             Err(refusal) => {
                 if let Some(response) = refusals.refuse(stream, refusal) {
-                    tasks.spawn(response);
+                    acceptor.spawn(response);
                 }
             }
         }
     }
     // Requests in progress still get their responses.
-    while tasks.join_next().await.is_some() {}
+    acceptor.drain().await;
 }
 
 /// The other end of an admitted connection.

@@ -23,19 +23,18 @@ use tribune_xds::{Code, End, PATH, Requests, StreamId};
 
 use super::Server;
 use super::authority::with_plain_authority;
+use crate::accept::Acceptor;
 use crate::account::Share;
-use crate::edge::accept;
 use crate::net::{Listener, Stream};
 
 /// Accepts and serves connections until `stop` is true. Clients then keep their endpoints, and connect again.
-pub async fn listen<L>(mut listener: L, server: Arc<Server>, mut stop: watch::Receiver<bool>)
+pub async fn listen<L>(listener: L, server: Arc<Server>, mut stop: watch::Receiver<bool>)
 where
     L: Listener,
     L::Stream: Stream,
 {
-    let mut tasks = JoinSet::new();
-    while let Some((stream, from)) = accept::next(&mut listener, "xDS", &mut tasks, &mut stop).await
-    {
+    let mut acceptor = Acceptor::new(listener, "xDS");
+    while let Some((stream, from)) = acceptor.next_until(&mut stop).await {
         let account = server.api.agent.protection().account();
         let len = (2 + usize::from(L::HAS_TLS)) * CONNECTION_LEN;
         let share = account.take(Purpose::Connections, Rank::Urgent, len);
@@ -51,7 +50,7 @@ where
             _ => Box::pin(stream),
         };
         let serving = serve(stream, from, Arc::clone(&server));
-        tasks.spawn(async move {
+        acceptor.spawn(async move {
             if let Err(error) = serving.await {
                 debug!(%from, %error, "an xDS connection failed");
             }

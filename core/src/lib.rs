@@ -45,10 +45,11 @@
 //! [`Agent::handle`] dispatches all inputs. Each component owns its fields: `membership` has the gossip
 //! pools, `local` the services and checks of this agent, `server` consensus and the replicated state, and
 //! `client` the views of a client agent. What all of them use, such as the clients that wait for a reply, is
-//! in `cx`. [`rpc`] has the calls between agents.
+//! in `cx`. [`rpc`] has the calls between agents, and [`admission`] decides what happens under overload.
 
 #![forbid(unsafe_code)]
 
+pub mod admission;
 mod agent;
 mod call;
 mod client;

@@ -1,6 +1,6 @@
-//! The account of memory: what the requests of an agent have taken, and whether another one fits.
+//! The memory budget: what the requests of an agent have taken, and whether another one fits.
 //!
-//! Each request is bounded by [its own limits](crate::limits). The account bounds their sum. Its shares are
+//! Each request is bounded by [its own limits](crate::limits). The budget bounds their sum. Its reservations are
 //! estimates, and the state, the views and the agent's own services have none. So it also follows [what the process really
 //! uses](Ledger::on_measured).
 
@@ -12,7 +12,7 @@ use crate::wire::error::Error;
 use crate::wire::http::Request;
 use crate::wire::json::{DOUBLED_LEN_MAX, NO_ROOM};
 
-/// What a share of the account is for.
+/// What a reservation is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Purpose {
     /// Answers that are being built or sent.
@@ -34,13 +34,13 @@ pub enum Purpose {
 /// How much a request yields to others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Rank {
-    /// It is admitted while the account has room, or if hardly any other one is in progress.
+    /// It is admitted while the budget has room, or if hardly any other one is in progress.
     Large,
-    /// It is short or comes from an operator, and may overdraw the account by a quarter.
+    /// It is short or comes from an operator, and may overdraw the budget by a quarter.
     Urgent,
 }
 
-/// The account at one moment. All sizes are in bytes.
+/// The budget at one moment. All sizes are in bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Ledger {
     max: usize,
@@ -52,7 +52,7 @@ pub struct Ledger {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Measured {
     free: usize,
-    /// The sum of all shares at that time.
+    /// The sum of all reservations at that time.
     total: usize,
     /// The unit of the reserves: a sixteenth of the memory.
     step: usize,
@@ -112,23 +112,23 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// An empty account of `max` bytes.
+    /// An empty budget of `max` bytes.
     pub const fn new(max: usize) -> Self {
         let measured = Measured { free: usize::MAX, total: 0, step: 0 };
         Self { max, used: [0; Purpose::ALL.len()], measured }
     }
 
-    /// The size of the account.
+    /// The size of the budget.
     pub const fn max(&self) -> usize {
         self.max
     }
 
-    /// What all shares for a purpose have taken.
+    /// What all reservations for a purpose have taken.
     pub const fn used(&self, purpose: Purpose) -> usize {
         self.used[purpose as usize]
     }
 
-    /// Records that a share has grown or shrunk.
+    /// Records that a reservation has grown or shrunk.
     pub const fn resize(&mut self, purpose: Purpose, from: usize, to: usize) {
         self.used[purpose as usize] = self.used[purpose as usize] - from + to;
     }
@@ -142,7 +142,7 @@ impl Ledger {
         self.measured = Measured { free, total: self.total(), step };
     }
 
-    /// The memory that the process has left: that of the last measurement, without the shares that were added since.
+    /// The memory that the process has left: that of the last measurement, without the reservations that were added since.
     pub fn free(&self) -> usize {
         self.measured.free.saturating_sub(self.total().saturating_sub(self.measured.total))
     }
@@ -167,12 +167,12 @@ impl Ledger {
         self.free() < self.measured.step && !self.has_few_clients()
     }
 
-    /// The longest answer that can be built without a share before memory runs out.
+    /// The longest answer that can be built without a reservation before memory runs out.
     pub fn answer_len_max(&self) -> usize {
         (self.measured.free.saturating_sub(self.measured.step / 2) / 5 * 4).max(SHORT_LEN_MAX)
     }
 
-    /// Whether `len` more bytes fit, both into the account and into the memory that is left.
+    /// Whether `len` more bytes fit, both into the budget and into the memory that is left.
     pub fn admits(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
         use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
         let leaves = |reserve: usize| len.saturating_add(reserve) <= self.free();
@@ -188,7 +188,7 @@ impl Ledger {
         is_left && self.has_room(purpose, rank, len)
     }
 
-    /// Stalled readers cannot lock out watchers or short requests, so these do not count all other shares.
+    /// Stalled readers cannot lock out watchers or short requests, so these do not count all other reservations.
     fn has_room(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
         use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
         let (total, in_transit) = (self.total(), self.in_transit());
@@ -228,13 +228,13 @@ impl Ledger {
     }
 }
 
-/// The default size of the account of an agent that may use `memory` bytes. The program itself, its stacks and the
+/// The default size of the budget of an agent that may use `memory` bytes. The program itself, its stacks and the
 /// spare room of its allocator need 64 MiB.
 pub const fn default_for(memory: usize) -> usize {
     if memory < 128 << 20 { memory / 8 } else { (memory - (64 << 20)) / 4 }
 }
 
-/// The maximum number of connections of clients under an account of `max` bytes.
+/// The maximum number of connections of clients under a budget of `max` bytes.
 pub const fn connections_max(max: usize) -> usize {
     max / CONNECTION_LEN * 2
 }
@@ -306,7 +306,7 @@ pub fn cost_of_parsing(request: &Request<'_>) -> Option<(Rank, usize)> {
     (2 * CONNECTION_LEN < len).then_some((rank, len))
 }
 
-/// Up to which length an answer is built without a share, under an account of `max` bytes. Each thread may do so.
+/// Up to which length an answer is built without a reservation, under a budget of `max` bytes. Each thread may do so.
 pub fn uncounted_len_max(max: usize) -> usize {
     (max / 128).clamp(SHORT_LEN_MAX, FIRST_PIECE_LEN)
 }
@@ -314,7 +314,7 @@ pub fn uncounted_len_max(max: usize) -> usize {
 /// The length of the first piece of a long list.
 pub const FIRST_PIECE_LEN: usize = 2 << 20;
 
-/// The share of a connection. It covers an answer of up to this length.
+/// The reservation of a connection. It covers an answer of up to this length.
 pub const CONNECTION_LEN: usize = 16 << 10;
 
 /// Answers and bodies up to this length are [urgent](Rank::Urgent).
@@ -332,15 +332,16 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn with(shares: &[(Purpose, usize)]) -> Ledger {
+    fn with(reservations: &[(Purpose, usize)]) -> Ledger {
         let mut ledger = Ledger::new(64 * MIB);
-        shares.iter().for_each(|(purpose, mib)| ledger.resize(*purpose, 0, mib * MIB));
+        reservations.iter().for_each(|(purpose, mib)| ledger.resize(*purpose, 0, mib * MIB));
         ledger
     }
 
     #[test]
     fn a_large_request_needs_room_unless_it_is_nearly_alone() {
-        let admits = |shares: &[_], mib| with(shares).admits(Answers, Rank::Large, mib * MIB);
+        let admits =
+            |reservations: &[_], mib| with(reservations).admits(Answers, Rank::Large, mib * MIB);
         assert!(admits(&[(Answers, 30), (Queries, 30)], 4));
         assert!(!admits(&[(Answers, 30), (Queries, 30)], 5));
         assert!(admits(&[(Bodies, 8), (Connections, 90)], 120));
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_and_short_requests_go_on_while_large_ones_fill_the_account() {
+    fn watchers_and_short_requests_go_on_while_large_ones_fill_the_budget() {
         for full in [with(&[(Answers, 64), (Restore, 64)]), with(&[(Answers, 128)])] {
             assert!(full.admits(Answers, Rank::of("/v1/kv/a", 100_000), 150_000));
             assert!(full.admits(Queries, Rank::Urgent, 8_000));
@@ -369,8 +370,8 @@ mod tests {
     }
 
     /// A process of 320 MiB, of which 284 can be resident.
-    fn measured(shares: &[(Purpose, usize)], resident: usize) -> Ledger {
-        let mut ledger = with(shares);
+    fn measured(reservations: &[(Purpose, usize)], resident: usize) -> Ledger {
+        let mut ledger = with(reservations);
         ledger.on_measured(320 * MIB, resident * MIB);
         ledger
     }
@@ -414,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_without_a_limit_admits_everything() {
+    fn a_budget_without_a_limit_admits_everything() {
         assert!(Purpose::ALL.iter().all(|it| Ledger::default().admits(*it, Rank::Large, 1 << 30)));
     }
 }

@@ -91,7 +91,7 @@ macro_rules! catalogue {
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
         /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents; `X`: exactly-once writes;
-        /// `P`: pushes to gRPC and Envoy.
+        /// `P`: pushes to gRPC and Envoy; `O`: overload.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -414,6 +414,14 @@ catalogue! {
     A20 "a replicator deletes the keys that its token may not read" Planted;
     A21 "the diagnosis omits a replication that fails" Planted;
     A22 "a refused registration stays in the diagnosis after its cause is gone" Planted;
+
+    O01 "the memory of an answer stays reserved after it was sent" Planted;
+    O02 "urgent requests wait in the queue of the large ones" Planted;
+    O03 "a client that reads nothing keeps its memory while others wait for it" Planted;
+    O04 "a write is refused or repeated if its answer finds no memory" Planted;
+
+    V15 "`?cached` gets no earlier answer in an outage" Planted;
+    V16 "an answer is repeated after the servers have said that it is gone" Planted;
 }
 
 #[test]

@@ -353,6 +353,20 @@ impl Response {
         Self { content: Content::Text, body: text.into(), ..Self::empty(status) }
     }
 
+    /// Whether a limit has refused the request, and the client should try again.
+    pub fn is_limited(&self) -> bool {
+        self.headers.iter().any(|it| it.0 == "Retry-After")
+    }
+
+    /// Whether a client that accepts gzip gets it. Programs are usually near, and browsers may be far away.
+    pub const fn is_worth_compressing(&self) -> bool {
+        match self.content {
+            Content::Html | Content::Style | Content::Script => 1 << 10 <= self.body.len(),
+            Content::Json | Content::Text | Content::Raw => 32 << 10 <= self.body.len(),
+            Content::None | Content::Events | Content::Archive => false,
+        }
+    }
+
     /// Adds a header.
     #[must_use]
     pub fn with_header(mut self, name: &'static str, value: String) -> Self {

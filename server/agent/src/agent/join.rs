@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use tokio::process::Command;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
 use tribune_base::time::Duration;

@@ -92,7 +92,7 @@ fn state_max(config: &Config) -> usize {
     config.limits.state_max_size.unwrap_or_else(|| of_memory(tribune_state::quota::default_for))
 }
 
-/// The size of the account of memory.
+/// The size of the memory budget.
 pub(super) fn requests_max_size(config: &Config) -> usize {
     config.limits.requests_max_size.unwrap_or_else(|| of_memory(tribune_api::memory::default_for))
 }

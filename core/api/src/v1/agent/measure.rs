@@ -123,7 +123,7 @@ pub struct Resources {
     pub cpu: BTreeMap<String, Duration>,
     /// The file system of the data directory, if there is one.
     pub disk: Option<DiskSpace>,
-    /// The account of memory.
+    /// The memory budget.
     pub account: Ledger,
 }
 

@@ -195,7 +195,7 @@ const METRICS: &[Metric] = &[
     ),
     Metric(
         "memory.max_bytes",
-        "The size of the account of memory for requests.",
+        "The size of the memory budget for requests.",
         Gauge(|it| Some(it.process.resources.account.max() as f64)),
     ),
     Metric(

@@ -285,7 +285,7 @@ fn memory(node: &str, recent: &Measures, process: &ProcessStats) -> Option<Findi
     let used: Vec<_> =
         used.map(|it| format!("{} MiB for {}", account.used(it) >> 20, it.name())).collect();
     let problem = format!(
-        "{node} has recently refused {count} requests for lack of memory. Of its account of {} MiB, it now uses {}.{}",
+        "{node} has recently refused {count} requests for lack of memory. Of its budget of {} MiB, it now uses {}.{}",
         account.max() >> 20,
         if used.is_empty() { "less than 1 MiB".to_owned() } else { used.join(", ") },
         account

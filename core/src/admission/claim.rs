@@ -1,0 +1,81 @@
+//! How much memory each part of a request needs.
+
+use tribune_api::http::Request;
+use tribune_api::memory::{self, Purpose, Rank};
+use tribune_base::id::Index;
+
+use crate::call::Call;
+
+/// Memory that a request asks the [budget](super::Budget) for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Claim {
+    /// What the memory is for.
+    pub purpose: Purpose,
+    /// How much the request yields to others.
+    pub rank: Rank,
+    /// In bytes.
+    pub len: usize,
+}
+
+impl Claim {
+    /// A restore has its memory already. With this claim it waits for the answers in progress, and is never refused.
+    pub const RESTORE: Self = Self::urgent(Purpose::Restore, 0);
+
+    /// A claim that passes the large ones.
+    pub const fn urgent(purpose: Purpose, len: usize) -> Self {
+        Self { purpose, rank: Rank::Urgent, len }
+    }
+
+    /// A claim for an answer.
+    pub const fn answer(rank: Rank, len: usize) -> Self {
+        Self { purpose: Purpose::Answers, rank, len }
+    }
+
+    /// The claim for a body of `len` bytes, unless its connection covers that.
+    pub fn of_body(path: &str, len: usize) -> Option<Self> {
+        let cost = memory::cost_of_body(path, len)?;
+        Some(Self { purpose: Purpose::Bodies, rank: Rank::of("", len), len: cost })
+    }
+
+    /// The same for a request that another agent has admitted and forwarded.
+    pub fn of_forwarded_body(request: &Request<'_>) -> Option<Self> {
+        Self::of_body(request.path, request.body.len()).map(|it| Self { rank: Rank::Urgent, ..it })
+    }
+
+    /// The claim for the structures that a request is parsed into, if they matter.
+    pub fn of_parsing(request: &Request<'_>) -> Option<Self> {
+        memory::cost_of_parsing(request).map(|(rank, len)| Self {
+            purpose: Purpose::Bodies,
+            rank,
+            len,
+        })
+    }
+
+    /// The claim for a call that [can wait](can_wait).
+    pub fn of_call(call: &Call, request: &Request<'_>) -> Option<Self> {
+        if !can_wait(call) {
+            return None;
+        }
+        let read = if let Call::LookUp(lookup) = call {
+            lookup.read.as_ref()
+        } else if let Call::Read { read, .. } = call {
+            Some(read)
+        } else {
+            None
+        };
+        let filtered = read.filter(|_| request.query.contains("filter"));
+        let len = filtered.map_or(16 * request.query.len(), |it| it.query.memory_len());
+        Some(Self::urgent(Purpose::Queries, WAITING_LEN + len))
+    }
+}
+
+/// Whether a call is a blocking query, or waits for a lock.
+pub fn can_wait(call: &Call) -> bool {
+    matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
+        || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
+        || matches!(call, Call::LookUp(it) if it.read.is_some())
+        || matches!(call, Call::Lock(_) | Call::TrackedLock(..) | Call::Events(_))
+}
+
+/// The memory of a waiting request, besides that of its parameters.
+const WAITING_LEN: usize = 4 << 10;

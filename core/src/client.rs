@@ -2,11 +2,11 @@
 //!
 //! `lookups` keeps the [local views](crate::subscription) current, and has the lookups that wait for them. `link` sends
 //! its polls, `table` stores its views, `amendment` adds what no leader has recorded, and `shown` is what other threads
-//! read. `last_answers` has the DNS responses that no view can give. `shared_query` lets equal blocking queries share a
-//! call, and `tokens` knows what tokens permit.
+//! read. `fallback` repeats the answers that no view can give. `shared_query` lets equal blocking queries share a call,
+//! and `tokens` knows what tokens permit.
 
 mod amendment;
-pub(crate) mod last_answers;
+pub mod fallback;
 mod link;
 pub(crate) mod lookups;
 pub(crate) mod shared_query;

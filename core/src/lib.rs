@@ -83,6 +83,7 @@ pub mod view;
 
 pub use agent::{Agent, Restored};
 pub use call::Call;
+pub use client::fallback;
 pub use config::{Config, Encryption};
 pub use event::Event;
 pub use input::Input;

@@ -158,6 +158,12 @@ impl From<Response> for Answer {
     }
 }
 
+impl AsRef<Response> for Answer {
+    fn as_ref(&self) -> &Response {
+        &self.response
+    }
+}
+
 impl From<Error> for Answer {
     fn from(error: Error) -> Self {
         Response::from(error).into()

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::from_slice;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
@@ -94,15 +97,18 @@ impl Shape {
         }
     }
 
+    /// Decodes a body as one without rows. That fails at its first row.
     fn is_empty(self, body: &[u8]) -> bool {
-        let after = |text: &[u8]| {
-            let at = body.windows(text.len()).position(|it| it == text)?;
-            Some(body[at + text.len()..].trim_ascii_start())
-        };
+        type NoRows = Option<[IgnoredAny; 0]>;
+        #[derive(Deserialize)]
+        struct Execution {
+            #[serde(rename = "Nodes")]
+            _nodes: NoRows,
+        }
         match self {
             Self::Plain => matches!(body.trim_ascii_end(), b"[]" | b"{}" | b"null"),
-            Self::Nested => after(br#""CreateIndex":"#).is_none(),
-            Self::Executed => after(br#""Nodes":"#).is_some_and(|it| it.starts_with(b"[]")),
+            Self::Nested => from_slice::<Option<BTreeMap<String, NoRows>>>(body).is_ok(),
+            Self::Executed => from_slice::<Execution>(body).is_ok(),
         }
     }
 }
@@ -184,7 +190,7 @@ impl Retraction {
             return None;
         }
         let (mut first, selects) = Key::of(request, context);
-        if is_token_unknown(request, response, context) {
+        if first.token.is_some() && is_token_unknown(request, response, context) {
             return Some(Self::of_token(first.token));
         }
         let depth = if selects && response.status != 403 { 2 } else { 1 };
@@ -216,10 +222,10 @@ impl Retraction {
     }
 }
 
-/// Other datacenters know no local token, and requests for an unknown token or policy have the same error.
+/// The refusal of a known token has its accessor. Other datacenters know no local token, and a login needs none.
 fn is_token_unknown(request: &Request<'_>, response: &Response, context: &Context) -> bool {
     response.status == 403
-        && response.body == Response::from(Error::UnknownToken).body
+        && response.accessor.is_none()
         && (!request.path.starts_with("/v1/acl/") || request.path == "/v1/acl/token/self")
         && pairs(request.query).all(|it| it.0 != "dc" || ["", &*context.datacenter].contains(&it.1))
 }
@@ -341,7 +347,8 @@ fn with_access_control_and_the_policy_deny_no_answer_outlasts_the_servers() {
 fn a_refusal_or_an_empty_list_retracts_the_answers_that_it_contradicts() {
     fn get(target: &str) -> Request<'_> {
         let (path, query) = target.split_once('?').unwrap();
-        Request::new(Method::Get, path, query, Default::default())
+        let token = Some(tribune_base::secret::Secret("a"));
+        Request { token, ..Request::new(Method::Get, path, query, Default::default()) }
     }
     let context = Context::new("dc1", "n1");
     let web = |it| format!("/v1/health/service/web?{it}");
@@ -360,7 +367,9 @@ fn a_refusal_or_an_empty_list_retracts_the_answers_that_it_contradicts() {
         ("/v1/acl/policy/x?", 403, unknown, &[]),
         ("/v1/agent/self?", 403, unknown, &[0, 1, 2, 3]),
     ] {
-        let found = Retraction::of(&get(target), &Response::text(status, body), &context);
+        let accessor = (body != unknown).then_some(tribune_base::id::Uuid(1));
+        let response = Response { accessor, ..Response::text(status, body) };
+        let found = Retraction::of(&get(target), &response, &context);
         let mut got: Vec<u8> = found.iter().flat_map(|it| it.among(&all)).map(|it| *it.1).collect();
         got.sort_unstable();
         assert_eq!(got, want, "{target}");

@@ -25,7 +25,7 @@ use tribune_state::acl::ANONYMOUS_SECRET;
 use tribune_state::excerpt::Excerpt;
 
 use crate::call::Call;
-pub use crate::client::last_answers::{AnswerKey, LastAnswers};
+pub use crate::client::fallback::dns::{AnswerKey, LastAnswers};
 use crate::client::shown::{Found, Terms};
 use crate::rpc::{Forward, Recipient, Request};
 use crate::subscription::{LEASE, LocalView, Lookup};

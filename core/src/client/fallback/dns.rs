@@ -1,29 +1,19 @@
-//! The last responses of the servers to DNS questions that no view answers: prepared queries, other datacenters, reverse
-//! names, and questions with a token that may not read all rows. A client agent repeats them while the servers fail.
+//! The fallback for DNS questions that no view answers: prepared queries, other datacenters, reverse names, and questions
+//! with a token that may not read all rows.
 
-use std::collections::BTreeMap;
-use std::ops::{Range, RangeBounds, RangeInclusive};
+use std::ops::RangeInclusive;
 
-use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
 use tribune_api::dns::name::{self, Lookup};
 use tribune_api::dns::{self, Config, Question, Rcode, RecordKind, Source};
 use tribune_api::http::Response;
-use tribune_api::repeated::outlasts;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::Subject;
 
+use super::{Key, Plan, Store, Terms, Verdict};
 use crate::request::dns::Attempt;
 use crate::view::View;
-
-/// The last responses at one client agent. The shell keeps them for all its threads.
-#[derive(Debug, Default)]
-pub struct LastAnswers {
-    by_key: BTreeMap<AnswerKey, Last>,
-    /// The memory of all responses, in bytes.
-    len: usize,
-}
 
 /// Questions share a response only if their keys are equal, or differ in nothing but the format.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -36,15 +26,6 @@ pub struct AnswerKey {
     subject: Option<Subject>,
     form: Vec<u8>,
     format: u32,
-}
-
-#[derive(Debug)]
-struct Last {
-    response: Response,
-    /// When its question was sent.
-    asked: Instant,
-    /// When the servers have last failed to answer, or were last asked since then.
-    failed: Option<Instant>,
 }
 
 impl AnswerKey {
@@ -76,24 +57,54 @@ impl AnswerKey {
         Self { format, ..self }
     }
 
-    fn all_formats(&self) -> RangeInclusive<Self> {
-        self.clone().with_format(0)..=self.clone().with_format(u32::MAX)
-    }
-
-    /// The keys with the same meaning.
-    fn all_spellings(&self) -> Range<Self> {
-        let first = |meaning| Self { token: self.token, meaning, ..Self::default() };
-        first(self.meaning.clone())..first(format!("{}\0", self.meaning))
-    }
-
     /// The token of the question. `None`: the anonymous one.
     pub const fn token(&self) -> Option<Digest> {
         self.token
     }
 
-    fn len(&self, response: &Response) -> usize {
-        let headers: usize = response.headers.iter().map(|it| it.1.len()).sum();
-        response.body.len() + headers + 3 * self.form.len() + 448
+    /// Which earlier answers the question accepts.
+    pub fn terms(&self, view: &View, config: &Config) -> Terms {
+        let (settings, views) = (&view.context.acl, view.local_views.as_ref());
+        let is_denied = settings.is_on() && settings.down_policy == DownPolicy::Deny;
+        // A view without rows knows that the response is outdated.
+        let is_gone = views
+            .zip(self.subject.clone())
+            .is_some_and(|(it, subject)| it.is_empty(&(self.token, subject)));
+        let stale = config.max_stale.unwrap_or(AGE_MAX).min(AGE_MAX);
+        Terms {
+            fresh: Duration::ZERO,
+            stale: if config.allow_stale && !is_denied && !is_gone {
+                stale
+            } else {
+                Duration::ZERO
+            },
+            timeout: if views.is_some_and(|it| it.is_cut_off()) { OUTAGE_TIMEOUT } else { TIMEOUT },
+            outage_timeout: OUTAGE_TIMEOUT,
+            always_asks: false,
+            repeats_if_declined: false,
+        }
+    }
+}
+
+impl Key for AnswerKey {
+    const STORE_LEN_MAX: usize = 4 << 20;
+
+    fn entry_len(&self) -> usize {
+        3 * self.form.len() + 448
+    }
+
+    fn formats(&self) -> RangeInclusive<Self> {
+        self.clone().with_format(0)..=self.clone().with_format(u32::MAX)
+    }
+
+    /// A service that is gone is gone for all spellings and types.
+    fn relatives(&self) -> RangeInclusive<Self> {
+        let first = |meaning| Self { token: self.token, meaning, ..Self::default() };
+        first(self.meaning.clone())..=first(format!("{}\0", self.meaning))
+    }
+
+    fn covers(&self, relative: &Self) -> bool {
+        self.tag.is_none() || relative.tag == self.tag
     }
 }
 
@@ -112,122 +123,75 @@ fn meaning(question: &Question<'_>, config: &Config) -> (String, Option<String>)
     (format!("{datacenter} {lookup:?}"), tag.map(str::to_owned))
 }
 
-impl LastAnswers {
-    /// How long a question waits for the servers before it gets the [last response](Self::repeat). With zero, they are
-    /// not asked. `None`: there is no response to repeat.
-    pub fn patience(
-        &mut self,
-        key: &AnswerKey,
-        (view, now): (&View, Instant),
-        config: &Config,
-    ) -> Option<Duration> {
-        let last = self.usable(key, (view, now), config)?;
-        let is_cut_off = view.local_views.as_ref().is_some_and(|it| it.is_cut_off());
-        // An old failure says nothing about the servers now.
-        last.failed.take_if(|it| *it + RETRY * 10 <= now);
-        Some(match &mut last.failed {
-            Some(at) if now < *at + RETRY => Duration::ZERO,
-            Some(at) => {
-                *at = now;
-                PATIENCE_IN_OUTAGE
-            }
-            None if is_cut_off => PATIENCE_IN_OUTAGE,
-            None => PATIENCE,
-        })
+impl Verdict {
+    /// The meaning of a DNS response with this code. It `is_complete` if it had room for a further record.
+    pub fn of_dns(rcode: u8, is_complete: bool) -> Self {
+        let found = if is_complete { Self::Found } else { Self::Truncated };
+        let known = [
+            (Rcode::NoError, found),
+            (Rcode::NxDomain, Self::Gone),
+            (Rcode::ServFail, Self::Failed),
+        ];
+        known.into_iter().find(|it| it.0 as u8 == rcode).map_or(Self::Declined, |it| it.1)
     }
+}
 
-    /// The response to a question that the servers have not answered, if it may be repeated. It has another format only if
-    /// none has that of the key.
-    pub fn repeat(
-        &mut self,
-        key: &AnswerKey,
-        (view, now): (&View, Instant),
-        config: &Config,
-    ) -> Option<Response> {
-        let last = self.usable(key, (view, now), config)?;
-        last.failed.get_or_insert(now);
-        Some(last.response.clone())
-    }
-
-    fn usable(
-        &mut self,
-        key: &AnswerKey,
-        (view, now): (&View, Instant),
-        config: &Config,
-    ) -> Option<&mut Last> {
-        let formats = self.by_key.range_mut(key.all_formats());
-        let (_, last) = formats.max_by_key(|(it, last)| (it.format == key.format, last.asked))?;
-        let settings = &view.context.acl;
-        let is_denied = settings.is_on() && settings.down_policy == DownPolicy::Deny;
-        // A view without rows knows that the response is outdated.
-        let views = view.local_views.as_ref().zip(key.subject.clone());
-        let is_gone = views.is_some_and(|(it, subject)| it.is_empty(&(key.token, subject)));
-        let is_recent = now.since(last.asked) <= config.max_stale.unwrap_or(AGE_MAX).min(AGE_MAX);
-        (config.allow_stale && is_recent && !is_denied && !is_gone).then_some(last)
-    }
-
-    /// A server has answered a question that was sent at `asked`. Only names that exist are remembered.
-    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
-        if !matches!(rcode, Rcode::NoError | Rcode::NxDomain)
-            || self.by_key.get(&key).is_some_and(|it| asked < it.asked)
-        {
-            return;
-        }
-        if rcode == Rcode::NxDomain {
-            // A service that is gone is gone for all spellings, types and tags.
-            self.remove(key.all_spellings(), |it, last| {
-                (key.tag.is_none() || it.tag == key.tag)
-                    && last.asked <= asked
-                    && !outlasts(&last.response, response)
-            });
-        } else {
-            self.remove(&key..=&key, |_, _| true);
-            let response =
-                Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() };
-            self.len += key.len(&response);
-            self.by_key.insert(key, Last { response, asked, failed: None });
-        }
-        if LEN_MAX < self.len {
-            let mut times: Vec<_> = self.by_key.values().map(|it| it.asked).collect();
-            times.sort_unstable();
-            self.remove(.., |_, it| it.asked <= times[times.len() / 4]);
-        }
-    }
-
-    /// The response to the question that was sent at `asked` omits no record, so it serves all formats.
-    pub fn replace_formats(&mut self, key: &AnswerKey, asked: Instant) {
-        self.remove(key.all_formats(), |_, it| it.asked < asked);
-    }
-
+impl Store<AnswerKey> {
     /// The servers no longer know this token.
     pub fn forget(&mut self, token: Option<Digest>) {
         let first = AnswerKey { token, ..AnswerKey::default() };
         let end = AnswerKey { meaning: char::MAX.into(), ..first.clone() };
         self.remove(first..end, |_, _| true);
     }
+}
 
-    fn remove(
+/// A [`Store`] for DNS, with the interface of earlier releases.
+#[derive(Debug, Default)]
+pub struct LastAnswers(Store<AnswerKey>);
+
+impl LastAnswers {
+    /// The timeout of [`Store::plan`]. With zero, the servers are not asked.
+    pub fn patience(
         &mut self,
-        keys: impl RangeBounds<AnswerKey>,
-        goes: impl Fn(&AnswerKey, &Last) -> bool,
-    ) {
-        for (key, last) in self.by_key.extract_if(keys, |key, it| goes(key, it)) {
-            self.len -= key.len(&last.response);
-        }
+        key: &AnswerKey,
+        (view, now): (&View, Instant),
+        config: &Config,
+    ) -> Option<Duration> {
+        let plan = self.0.plan(now, key, &key.terms(view, config), false);
+        if let Plan::Ask(timeout) = plan { timeout } else { Some(Duration::ZERO) }
+    }
+
+    /// See [`Store::repeat`].
+    pub fn repeat(
+        &mut self,
+        key: &AnswerKey,
+        (view, now): (&View, Instant),
+        config: &Config,
+    ) -> Option<Response> {
+        Some(self.0.repeat(now, key, &key.terms(view, config))?.response)
+    }
+
+    /// See [`Store::record`].
+    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
+        self.0.record(&key, asked, Verdict::of_dns(rcode as u8, false), response, usize::MAX);
+    }
+
+    /// The response to the question that was sent at `asked` omits no record, so it serves all formats.
+    pub fn replace_formats(&mut self, key: &AnswerKey, asked: Instant) {
+        self.0.remove(key.formats(), |_, it| it.asked < asked);
+    }
+
+    /// See [`Store::forget`].
+    pub fn forget(&mut self, token: Option<Digest>) {
+        self.0.forget(token);
     }
 }
 
 /// Resolvers repeat a question after two to five seconds.
-const PATIENCE: Duration = Duration::from_millis(1_500);
-const PATIENCE_IN_OUTAGE: Duration = Duration::from_millis(200);
-
-/// While the servers fail, they get each question once in this time.
-const RETRY: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+const OUTAGE_TIMEOUT: Duration = Duration::from_millis(200);
 
 const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
-
-/// Beyond this many bytes, the oldest quarter of the responses is dropped.
-const LEN_MAX: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -258,15 +222,15 @@ mod tests {
     fn failing_servers_are_asked_once_a_second_until_they_answer() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
-        assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(PATIENCE));
+        assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(TIMEOUT));
         last.record(key(0), at(1), Rcode::ServFail, &response(b"failure"));
         assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap().body, "first");
         let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), (&view, at(it)), &config));
-        assert_eq!(waits, [Duration::ZERO, PATIENCE_IN_OUTAGE, Duration::ZERO].map(Some));
+        assert_eq!(waits, [Duration::ZERO, OUTAGE_TIMEOUT, Duration::ZERO].map(Some));
         last.record(key(0), at(1_002), Rcode::NoError, &response(b"second"));
-        assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(PATIENCE));
+        assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(TIMEOUT));
         last.record(key(0), at(1_004), Rcode::NxDomain, &response(b""));
-        assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.len), (None, 0));
+        assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.0.len), (None, 0));
     }
 
     #[test]
@@ -279,7 +243,7 @@ mod tests {
         assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
         let other_type = AnswerKey { form: vec![2], ..key(0) };
         last.record(other_type.with_format(2), at(3), Rcode::NxDomain, &response(b""));
-        assert_eq!((last.by_key.len(), last.len), (0, 0));
+        assert_eq!((last.0.entries.len(), last.0.len), (0, 0));
     }
 
     #[test]
@@ -287,7 +251,7 @@ mod tests {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
         last.repeat(&key(0), (&view, at(1)), &config).unwrap();
-        assert_eq!(last.patience(&key(0), (&view, at(60_000)), &config), Some(PATIENCE));
+        assert_eq!(last.patience(&key(0), (&view, at(60_000)), &config), Some(TIMEOUT));
     }
 
     #[test]
@@ -312,11 +276,11 @@ mod tests {
         (1..100).for_each(|it| {
             last.record(key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]));
         });
-        assert_eq!(last.by_key.len(), 1);
+        assert_eq!(last.0.entries.len(), 1);
         (1..100).for_each(|it| {
             last.record(key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]));
         });
-        assert!(last.len <= LEN_MAX);
-        assert_eq!([0, 99].map(|it| last.by_key.contains_key(&key(it))), [false, true]);
+        assert!(last.0.len <= AnswerKey::STORE_LEN_MAX);
+        assert_eq!([0, 99].map(|it| last.0.entries.contains_key(&key(it))), [false, true]);
     }
 }

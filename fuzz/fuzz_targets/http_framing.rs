@@ -1,37 +1,51 @@
-//! The heads and bodies of the requests on one connection. A body does not depend on the pieces in which it arrives.
-//! The first byte of the input is the length of a piece.
+//! The bytes of one connection, on their way to hyper. The first byte of the input is the length of the pieces in which
+//! they arrive.
 #![cfg_attr(fuzzing, no_main)]
 
-use bytes::BytesMut;
+use std::cell::RefCell;
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::TokioIo;
 use tribune_fuzz::fuzz_target;
 
 #[allow(dead_code)] // The server uses more of it.
-#[path = "../../io/src/edge/http/framing.rs"]
-mod framing;
-#[allow(dead_code)] // The same.
-#[path = "../../io/src/edge/http/head.rs"]
-mod head;
+#[path = "../../io/src/http_server/escape/mod.rs"]
+mod escape;
 
 fuzz_target!(|input: &[u8]| {
-    let Some((len, mut bytes)) = input.split_first() else { return };
-    while let Some(end) = memchr::memmem::find(bytes, b"\r\n\r\n") {
-        let ((lines, rest), mut head) = (bytes.split_at(end + 4), head::Head::default());
-        let Ok(()) = head.parse(lines) else { return };
-        let whole = body(head.framing, rest, input.len());
-        assert_eq!(body(head.framing, rest, 1 + usize::from(*len)), whole);
-        let Some((_, end)) = whole else { return };
-        bytes = &rest[end..];
-    }
+    let Some((len, bytes)) = input.split_first() else { return };
+    let len = 1 + usize::from(*len);
+    let passed = escaped::<escape::Http1Escaper>(bytes, len);
+    let (before, after) = (requests(bytes), requests(&passed));
+    let is_refused = memchr::memmem::find(&passed, escape::Http1Escaper::MALFORMED).is_some();
+    assert!(after.starts_with(&before) || is_refused && before.starts_with(&after));
+    let [whole, in_pieces] =
+        [input.len(), len].map(|it| escaped::<escape::Http2Escaper>(bytes, it));
+    assert_eq!(whole, in_pieces);
 });
 
-/// The body at the start of `bytes`, and its end. `None`: it is malformed or incomplete.
-fn body(mut framing: framing::Framing, bytes: &[u8], len: usize) -> Option<(Vec<u8>, usize)> {
-    let (mut body, mut input, mut pieces) = (Vec::new(), BytesMut::new(), bytes.chunks(len));
-    while !framing.has_ended() {
-        input.extend_from_slice(pieces.next()?);
-        while let Some(part) = framing.take_part(&mut input).ok()? {
-            body.extend_from_slice(&part);
-        }
-    }
-    Some((body, bytes.len() - input.len() - pieces.flatten().count()))
+fn escaped<E: escape::Escaper>(bytes: &[u8], len: usize) -> Vec<u8> {
+    let mut escaper = E::default();
+    bytes.chunks(len).flat_map(|it| escaper.escape(it).into_owned()).collect()
+}
+
+/// The headers and the bodies that hyper finds.
+fn requests(bytes: &[u8]) -> Vec<(HeaderMap, Bytes)> {
+    let found = &RefCell::new(Vec::new());
+    let service = hyper::service::service_fn(|request: Request<Incoming>| async move {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        found.borrow_mut().push((head.headers, body));
+        hyper::Result::Ok(Response::new(String::new()))
+    });
+    let stream = TokioIo::new(tokio::io::join(bytes, tokio::io::sink()));
+    let mut connection = pin!(Builder::new().half_close(true).serve_connection(stream, service));
+    while connection.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
+    found.take()
 }

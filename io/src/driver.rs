@@ -35,7 +35,7 @@ use tribune_state::Snapshot;
 
 use snapshots::{SnapshotTask, Snapshots};
 use sources::Sources;
-use upload::UploadShare;
+use upload::UploadReservation;
 
 pub use crate::disk::storage::Storage;
 
@@ -110,7 +110,7 @@ pub struct Driver<W, S, C, N: Net> {
     version: Option<ViewVersion>,
     /// The clusters that the connections expect.
     origins: calls::Origins,
-    upload: UploadShare,
+    upload: UploadReservation,
 }
 
 /// The components of a [`Driver`], except its agent.
@@ -181,8 +181,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         handle.meter().set_rpc(parts.rpc.clone());
         parts.rpc.attach(&parts.guard, parts.wan.as_ref().map(|it| &it.1), edge.clone());
         let messages = handle.shared().messages.clone();
-        let account = handle.protection().account().clone();
-        let snapshots = Snapshots::start(storage.clone(), &edge, messages, account);
+        let budget = handle.budget().clone();
+        let snapshots = Snapshots::start(storage.clone(), &edge, messages, budget);
         let wan = |(socket, guard): (N::Udp, Guard)| {
             (Packets::new(PoolKind::Wan, socket, guard.clone()), guard)
         };
@@ -219,7 +219,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             outputs: VecDeque::new(),
             version: None,
             origins: calls::Origins::new(),
-            upload: UploadShare::default(),
+            upload: UploadReservation::default(),
         };
         (driver, handle)
     }
@@ -480,9 +480,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         match message {
             ToAgent::Request { id, call, wait_max, client } => {
                 self.clients.insert(id, client);
-                // The account sees such a list only after it is built.
+                // The budget sees such a list only after it is built.
                 if matches!(&call, tribune_core::Call::Agent(call, _) if call.is_list()) {
-                    self.agent.limit_lists(self.handle.protection().account().answer_len_max());
+                    self.agent.limit_lists(self.handle.budget().answer_len_max());
                 }
                 self.agent.handle(now, Input::Request { id, call, wait_max });
             }
@@ -520,7 +520,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         if self.version != Some(version) {
             self.version = Some(version);
             let view = Arc::new(self.agent.view());
-            self.upload.update(&view.snapshot, self.handle.protection().account());
+            self.upload.update(&view.snapshot, self.handle.budget());
             self.handle.publish(view);
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());
@@ -541,10 +541,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     /// Starts to measure how long the batch takes.
     fn measure(&mut self, now: Instant, batch: &Persist) {
-        self.handle
-            .protection()
-            .account()
-            .on_written(batch.entries.iter().map(|it| it.cost()).sum());
+        self.handle.budget().on_written(batch.entries.iter().map(|it| it.cost()).sum());
         let leads = self.version.is_some_and(|it| it.leads);
         let proposed = batch.entries.last().filter(|_| leads).map(|it| it.id.index);
         if proposed.is_some() {

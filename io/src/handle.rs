@@ -15,6 +15,7 @@ use tribune_core::security::Security;
 use tribune_core::{Call, Input, Reply, RequestId, View};
 use tribune_state::trust;
 
+use crate::admission::MemoryBudget;
 use crate::clock::Clock;
 use crate::edge::Memory;
 use crate::edge::cache::AnswerCache;
@@ -78,8 +79,7 @@ impl AgentHandle {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
-        let edge = Memory::default();
-        protection.account().set_cache(edge.responses.shrinker());
+        let edge = Memory::new(clock, protection.budget());
         let shared = Shared {
             view,
             edge,
@@ -140,6 +140,10 @@ impl AgentHandle {
     /// Returns the restrictions, the limits and the audit log.
     pub fn protection(&self) -> &Protection {
         &self.shared.protection
+    }
+
+    pub(crate) fn budget(&self) -> &MemoryBudget {
+        self.shared.protection.budget()
     }
 
     /// Returns the counters of this process.

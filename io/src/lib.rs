@@ -25,8 +25,8 @@
 #![deny(unsafe_code)]
 
 mod accept;
-mod account;
 mod address;
+mod admission;
 pub mod backup;
 pub mod check;
 pub mod clock;
@@ -39,6 +39,7 @@ pub mod fetch;
 pub mod frame;
 pub mod gossip;
 pub mod handle;
+mod http_server;
 pub mod join;
 pub mod limit;
 pub mod memory;

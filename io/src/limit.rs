@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tribune_base::time::Duration;
+use tribune_core::admission::SPARE_MAX;
 
 /// Counts the open connections of each address. Clones share their counts.
 #[derive(Clone, Debug)]
@@ -113,8 +114,6 @@ impl Drop for Admitted {
 
 /// How long a spare connection may be silent.
 pub(crate) const SPARE_IDLE_MAX: Duration = Duration::from_secs(1);
-
-pub(crate) const SPARE_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {

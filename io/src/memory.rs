@@ -31,12 +31,12 @@ pub(crate) fn trim() {
 
 /// Whether there is room for buffers of these lengths, each in one piece. Only a heap of a fixed size can lack that while it
 /// has the bytes.
-pub(crate) fn has_gaps<const N: usize>(lens: [usize; N]) -> bool {
-    let probe = |len| {
-        let mut buffer = Vec::<u8>::new();
-        buffer.try_reserve_exact(len).ok().map(|()| buffer)
-    };
-    heap_len().is_none() || black_box(lens.map(probe)).iter().all(Option::is_some)
+pub(crate) fn can_allocate(lens: &[usize]) -> bool {
+    let (Some(_), [len, rest @ ..]) = (heap_len(), lens) else { return true };
+    let mut buffer = Vec::<u8>::new();
+    let fits = buffer.try_reserve_exact(*len).is_ok() && can_allocate(rest);
+    black_box(buffer);
+    fits
 }
 
 fn heap_len() -> Option<usize> {

@@ -8,13 +8,13 @@ use tribune_api::error::Error;
 use tribune_api::kv;
 use tribune_api::plan::Query;
 use tribune_base::time::{Duration, Instant};
-use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId, View};
+use tribune_core::admission::CostKey;
+use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
 
 use super::{Checks, Driver};
 use crate::disk::storage::Storage;
 use crate::disk::wal::Wal;
-use crate::edge::room::Room;
-use crate::edge::turns::Name;
+use crate::edge::evaluator::Evaluator;
 use crate::handle::{Client, ToAgent};
 use crate::net::Net;
 
@@ -34,14 +34,15 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let is_short = matches!((&job.query, &*clients), (Query::Kv(kv::Query::One { .. }), [_]))
             && now.since(began) < OWN_TIME_MAX;
         let mut rendering = Box::pin(async move {
-            let (mut room, mut at) = (Room::new(&handle), (view, now));
-            let (turns, name) = (&handle.shared().edge.http_turns, name_of(&job.query, &at.0));
+            let (mut evaluator, mut at) = (Evaluator::new(&handle), (view, now));
+            let (reads, key) =
+                (&handle.shared().edge.http_reads, CostKey::of_query(&job.query, &at.0));
             let (rendered, _permit) = loop {
                 let mut turn = None;
-                if let Some(name) = name.filter(|it| turns.is_costly(*it)) {
+                if key.is_some_and(|it| reads.is_costly(it)) {
                     // An old view keeps the rows that are replaced meanwhile.
                     drop(at);
-                    turn = Box::pin(room.turn(name)).await;
+                    turn = evaluator.permit(key).await;
                     at = (handle.shared().view.load_full(), handle.now());
                     if clients.iter().all(|it| it.1.is_closed()) {
                         break (Rendered::Answer(Error::Overloaded.into()), None);
@@ -49,15 +50,13 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 let permit = jobs.acquire().await;
                 let start = handle.now();
-                let rendered = job.run(&at.0, at.1, &room);
-                let time = handle.now().since(start);
-                handle.meter().time(Timer::Render, time);
-                name.inspect(|it| turns.record(*it, time));
-                if !room.is_lacking() {
+                let rendered = reads.measure(key, || job.run(&at.0, at.1, &evaluator));
+                handle.meter().time(Timer::Render, handle.now().since(start));
+                if !evaluator.allowance.must_wait() {
                     break (rendered, Some(permit));
                 }
                 drop((permit, turn));
-                if let Err(error) = room.wait().await {
+                if let Err(error) = evaluator.reserve().await {
                     break (Rendered::Answer(error.into()), None);
                 }
                 at = (handle.shared().view.load_full(), handle.now());
@@ -72,7 +71,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
             };
             let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
-            room.pass_to(&mut answer);
+            evaluator.pass_to(&mut answer);
             answer_all(clients, &answer).await;
         });
         let _timers_of_edge = is_short.then(|| self.edge.enter());
@@ -85,17 +84,6 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
 /// The driver renders no answer itself after a turn has taken this long, so that large values delay no heartbeat.
 const OWN_TIME_MAX: Duration = Duration::from_millis(1);
-
-/// The name under which a query takes its turns. `None`: it reads a single row.
-fn name_of(query: &Query, view: &View) -> Option<Name> {
-    let text = match query.execution() {
-        Some(it) if let Some(rules) = &it.rules => &rules.service,
-        Some(it) => return Some(Name::of_query(&it.name, view)),
-        None if query.is_cacheable() || query.is_page() => &format!("{:?}", query.topic()),
-        None => return None,
-    };
-    Some(Name::of(text.as_bytes(), text))
-}
 
 /// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in
 /// between. Otherwise the next request would wait until all of these clients have their answer.

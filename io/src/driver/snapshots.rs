@@ -5,15 +5,15 @@ use std::io;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tracing::error;
 use tribune_api::memory::Purpose;
 use tribune_base::id::{LogId, ServerId};
 use tribune_core::Input;
+use tribune_core::admission::Claim;
 use tribune_raft::SnapshotMeta;
 
 use super::{SAVE_RETRY, Storage};
-use crate::account::{Account, WAIT_MAX};
+use crate::admission::MemoryBudget;
 use crate::handle::ToAgent;
 
 /// One operation on a snapshot.
@@ -34,31 +34,31 @@ pub(super) struct Snapshots(mpsc::UnboundedSender<SnapshotTask>);
 
 impl Snapshots {
     /// Starts the task on the runtime `edge`. It sends its results to the agent over `messages`. The task
-    /// draws on the `account` while it loads a second state.
+    /// draws on the `budget` while it loads a second state.
     pub(super) fn start<S: Storage>(
         storage: S,
         edge: &Handle,
         messages: mpsc::UnboundedSender<ToAgent>,
-        account: Account,
+        budget: MemoryBudget,
     ) -> Self {
         let (tasks, mut queue) = mpsc::unbounded_channel();
         edge.spawn(async move {
-            let (mut received, mut share) = (0, account.record(Purpose::Restore, 0));
+            let (mut received, mut reservation) = (0, budget.record(Purpose::Restore, 0));
             while let Some(task) = queue.recv().await {
                 match &task {
                     SnapshotTask::Write { offset, data, .. } => {
                         received = *offset as usize + data.len();
                     }
                     SnapshotTask::Install(_) => {
-                        share.resize(3 * received);
+                        reservation.resize(3 * received);
                         // Long lists would keep the whole state that the snapshot replaces.
-                        account.on_written(received);
-                        account.let_answers_end(Instant::now() + WAIT_MAX).await;
+                        budget.on_written(received);
+                        _ = budget.reserve(Claim::RESTORE).await;
                     }
                     SnapshotTask::Read { .. } => {}
                 }
                 let result = execute(&storage, task).await;
-                share.resize(0);
+                reservation.resize(0);
                 if messages.send(ToAgent::Report(result)).is_err() {
                     return;
                 }

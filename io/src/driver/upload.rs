@@ -7,40 +7,40 @@ use tribune_api::memory::Purpose;
 use tribune_base::time::Duration;
 use tribune_state::Snapshot;
 
-use crate::account::{Account, Share};
+use crate::admission::{MemoryBudget, Reservation};
 
 #[derive(Debug, Default)]
-pub(super) struct UploadShare {
-    /// The share of the upload in the newest state, if that has one.
-    share: Option<(Share, Weak<()>)>,
+pub(super) struct UploadReservation {
+    /// The reservation of the upload in the newest state, if that has one.
+    reservation: Option<(Reservation, Weak<()>)>,
     /// The memory of that state with its upload.
     size: usize,
 }
 
-impl UploadShare {
+impl UploadReservation {
     /// Follows a new state. An upload has its chunks and their rows.
-    pub(super) fn update(&mut self, state: &Snapshot, account: &Account) {
+    pub(super) fn update(&mut self, state: &Snapshot, budget: &MemoryBudget) {
         // A short entry can replace or delete all rows, which the long lists in progress then keep.
         let size = state.size() + 2 * state.upload_size();
         if size < self.size {
-            account.on_written(self.size - size);
+            budget.on_written(self.size - size);
         }
         self.size = size;
         let life = state.upload_life();
         let is_current = |it: &Weak<()>| life.as_ref().is_some_and(|life| life.ptr_eq(it));
-        if let Some(ended) = self.share.take_if(|it| !is_current(&it.1)) {
+        if let Some(ended) = self.reservation.take_if(|it| !is_current(&it.1)) {
             tokio::spawn(timeout(KEPT_MAX, release_when_freed(ended)));
         }
         if let Some(life) = life {
-            let (share, _) =
-                self.share.get_or_insert_with(|| (account.record(Purpose::Restore, 0), life));
-            share.resize(2 * state.upload_size());
+            let (reservation, _) =
+                self.reservation.get_or_insert_with(|| (budget.record(Purpose::Restore, 0), life));
+            reservation.resize(2 * state.upload_size());
         }
     }
 }
 
 /// Readers of earlier states, such as the writer of a snapshot, keep an upload after its end.
-async fn release_when_freed((_share, life): (Share, Weak<()>)) {
+async fn release_when_freed((_reservation, life): (Reservation, Weak<()>)) {
     while life.strong_count() != 0 {
         sleep(CHECK).await;
     }
@@ -63,12 +63,12 @@ async fn an_upload_counts_until_no_state_has_it() {
     for (number, bytes) in (0..).zip(backup.snapshot().to_chunks()) {
         store.apply(Index(number + 1), &Command::Chunk { id, number, bytes }.into());
     }
-    let (account, mut share, earlier) =
-        (Account::default(), UploadShare::default(), store.snapshot());
-    let used = || account.read().0.used(Purpose::Restore);
-    share.update(&earlier, &account);
+    let (budget, mut reservation, earlier) =
+        (MemoryBudget::default(), UploadReservation::default(), store.snapshot());
+    let used = || budget.used(Purpose::Restore);
+    reservation.update(&earlier, &budget);
     store.apply(store.index().next(), &Command::Abort(id).into());
-    share.update(store.view(), &account);
+    reservation.update(store.view(), &budget);
     sleep(KEPT_MAX / 2).await;
     assert!(18_000 < used());
     drop(earlier);
@@ -80,14 +80,14 @@ async fn an_upload_counts_until_no_state_has_it() {
 async fn a_list_is_outdated_when_one_entry_drops_many_of_its_rows() {
     use tribune_state::{Store, kv};
 
-    let (account, mut share, mut store) =
-        (Account::new(0), UploadShare::default(), Store::default());
+    let (budget, mut reservation, mut store) =
+        (MemoryBudget::new(0), UploadReservation::default(), Store::default());
     let set = kv::Command::Set { key: "a".into(), value: vec![0; 17 << 20].into(), flags: 0 };
     store.apply(store.index().next(), &set.into());
-    let mark = account.mark();
+    let mark = budget.mark();
     let outdated = [store.view(), &Snapshot::default()].map(|it| {
-        share.update(it, &account);
-        account.is_outdated(mark)
+        reservation.update(it, &budget);
+        budget.ask(|it, now| it.drops_list(now, mark))
     });
     assert_eq!(outdated, [false, true]);
 }

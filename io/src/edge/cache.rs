@@ -13,7 +13,7 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_core::{Answers, Question, View, digest};
 
-use crate::edge::workers::wake_idle_worker;
+use crate::admission::wake_idle_worker;
 
 /// The rendered answers of one server.
 #[derive(Debug, Default)]

@@ -60,13 +60,13 @@ async fn begin(agent: &AgentHandle, read: Read) -> Result<(Option<ReadMeta>, Uui
 
 /// Ends a download if the server needs the memory of its state.
 async fn give_way(agent: AgentHandle, id: Uuid, index: Index) {
-    let (account, downloads) = (agent.protection().account(), &agent.shared().edge.downloads);
-    let mark = account.mark();
+    let (budget, downloads) = (agent.budget(), &agent.shared().edge.downloads);
+    let mark = budget.mark();
     while downloads.lock().get(&id).is_some_and(|it| !it.is_closed()) {
         let state = agent.view().snapshot.clone();
         // The first restore replaces no row before its end.
         let upload_size = if state.restored_at() <= index { 0 } else { state.upload_size() };
-        if account.gives_up_backup(mark, upload_size) {
+        if budget.ask(|it, now| it.drops_backup(now, mark, upload_size)) {
             downloads.lock().remove(&id);
         }
         drop(state);

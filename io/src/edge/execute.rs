@@ -3,25 +3,23 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::time::Instant;
+use tribune_api::acl;
 use tribune_api::agent::{AgentCall, Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
+use tribune_api::memory;
 use tribune_api::operator::OperatorReply;
 use tribune_api::repeated::OwnHealth;
-use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
 use tribune_base::time::{self, Duration};
+use tribune_core::admission::{Claim, CostKey};
 use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, Tracking, View};
 
 use super::cache::AnswerCache;
-use super::http::abandon;
-use super::room::Room;
-use super::turns::Name;
+use super::evaluator::Evaluator;
+use super::pieces::abandon;
 use super::{download, login, observation, xds};
-use crate::account::WAIT_MAX;
 use crate::handle::{AgentHandle, Submitted, ToAgent};
 use crate::observe::meter;
 
@@ -35,28 +33,23 @@ impl AgentHandle {
         execute: impl Fn(Step) -> F,
     ) -> Result<Answer, Error> {
         let (from, tracking) = (from.map(|it| it.0), from.and_then(|it| it.1));
-        let (mut attempt, mut room) = (Attempt::with(tracking.copied()), Room::new(self));
-        let mut _parsed = None;
-        if let Some((rank, len)) = memory::cost_of_parsing(request) {
-            let (account, deadline) = (self.protection().account(), Instant::now() + WAIT_MAX);
-            _parsed =
-                Some(Box::pin(account.wait_for((Purpose::Bodies, rank), len, deadline)).await?);
-        }
+        let (mut attempt, mut evaluator) = (Attempt::with(tracking.copied()), Evaluator::new(self));
+        let _parsed = match Claim::of_parsing(request) {
+            Some(claim) => Some(self.budget().reserve(claim).await?),
+            None => None,
+        };
+        let key =
+            memory::may_be_costly(request).then(|| CostKey::of_path(request.path, &self.view()));
         loop {
-            if room.is_lacking() {
-                Box::pin(room.wait()).await?;
-            }
-            let name = memory::may_be_costly(request).then(|| Name::of_path(request.path, self));
-            let turn = match name.filter(|it| self.shared().edge.http_turns.is_costly(*it)) {
-                Some(name) => Box::pin(room.turn(name)).await,
-                None => None,
-            };
-            let step = self.step(&room, request, from, &mut attempt, name);
-            if room.is_lacking() {
+            evaluator.reserve().await?;
+            let permit = evaluator.permit(key).await;
+            let reads = &self.shared().edge.http_reads;
+            let step = reads.measure(key, || self.step(&evaluator, request, from, &mut attempt));
+            if evaluator.allowance.must_wait() {
                 continue;
             }
             if let Step::Done(mut answer) = step {
-                if !room.hold(&mut answer, request) {
+                if !evaluator.hold(&mut answer, request) {
                     continue;
                 }
                 // Only answers from the replicated state have metadata.
@@ -64,13 +57,11 @@ impl AgentHandle {
                 attempt.finish(&mut answer.response);
                 return Ok(answer);
             }
-            room.give_back();
-            self.prepare(&room, &step, request);
-            drop(turn);
-            if room.is_lacking() {
-                Box::pin(room.wait()).await?;
-            }
-            let mut answer = match execute(step).await {
+            evaluator.before_step(&step, request);
+            drop(permit);
+            evaluator.reserve().await?;
+            let is_own_list = matches!(&step, Step::Submit(Call::Agent(it, _)) if it.is_list());
+            let mut answer: Answer = match execute(step).await {
                 Ok(Reply::Restart(reason)) => {
                     attempt.restart(reason);
                     continue;
@@ -85,7 +76,10 @@ impl AgentHandle {
                 }
                 Err(error) => return Err(error),
             };
-            if room.hold(&mut answer, request) {
+            if is_own_list && answer.response.is_limited() {
+                evaluator.allowance.on_list_refused();
+            }
+            if evaluator.hold(&mut answer, request) {
                 attempt.finish(&mut answer.response);
                 return Ok(answer);
             }
@@ -93,28 +87,12 @@ impl AgentHandle {
         }
     }
 
-    /// Asks for the room that a write needs. After the commit, neither its answer nor its rows can be refused.
-    fn prepare(&self, room: &Room<'_>, step: &Step, request: &Request<'_>) {
-        let Step::Submit(Call::Write(write) | Call::Tracked(write, _)) = step else { return };
-        if request.path == snapshot::PATH {
-            room.expect_restore();
-        } else if request.path == "/v1/txn" {
-            let view = self.view();
-            let len = view.snapshot.answer_len(&write.entry, &view.context.limits);
-            if CONNECTION_LEN < len {
-                room.expect(request, len);
-            }
-        }
-    }
-
-    /// Takes a step, and records its time under `name`.
-    pub(crate) fn step(
+    pub(super) fn step(
         &self,
-        room: &Room<'_>,
+        evaluator: &Evaluator<'_>,
         request: &Request<'_>,
         from: Option<&Recipient>,
         attempt: &mut Attempt,
-        name: Option<Name>,
     ) -> Step {
         let view = self.view();
         if request.path == acl::BOOTSTRAP
@@ -123,11 +101,8 @@ impl AgentHandle {
             let text = std::fs::read_to_string(file).unwrap_or_default();
             attempt.bootstrap_reset = Index(text.trim().parse().unwrap_or(0));
         }
-        let arrival = Arrival { from, view: &view, now: self.now(), answers: room };
+        let arrival = Arrival { from, view: &view, now: self.now(), answers: evaluator };
         let step = arrival.step(request, attempt, &mut || self.new_id());
-        if let Some(name) = name {
-            self.shared().edge.http_turns.record(name, self.now().since(arrival.now));
-        }
         if let Some(text) = attempt.tolerated.take() {
             self.tolerate(text);
         }
@@ -208,26 +183,28 @@ impl Future for Execution<'_> {
     }
 }
 
-/// Like [`execute`], with a share of the account for a call that can wait. A blocking query ends when others need it.
-#[inline]
+/// Like [`execute`], with a reservation for a call that can wait. A blocking query ends when others need it.
 pub(crate) fn execute_counted<'a>(
     agent: &'a AgentHandle,
-    (step, request): (Step, &Request<'_>),
+    step: Step,
+    request: &Request<'_>,
     wait_max: Option<Duration>,
 ) -> Execution<'a> {
     let Step::Submit(call) = &step else { return execute(agent, step, wait_max) };
-    match agent.protection().share_for(call, request) {
-        Ok(Some(share)) if !request.changes() && memory::may_wait(request.path, request.query) => {
+    match Claim::of_call(call, request).map(|it| agent.budget().try_reserve(it)).transpose() {
+        Ok(Some(reservation))
+            if !request.changes() && memory::may_wait(request.path, request.query) =>
+        {
             let executing = execute(agent, step, wait_max);
             Execution::of(async move {
                 tokio::select! {
                     biased;
                     reply = executing => reply,
-                    error = share.shed() => Err(error),
+                    error = reservation.shed() => Err(error),
                 }
             })
         }
-        Ok(share) => execute(agent, step, wait_max).keeping(share),
+        Ok(reservation) => execute(agent, step, wait_max).keeping(reservation),
         Err(error) => Execution::failed(error),
     }
 }

@@ -7,30 +7,29 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
 use tribune_api::error::Error;
 use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
-use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
 use tribune_api::query::RemoteQuery;
 use tribune_api::snapshot;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
+use tribune_core::admission::{Claim, CostKey};
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
 use tribune_core::{Answer, Attempt, Call, Pieces, Step, Tracking};
 
-use crate::account::{Share, WAIT_MAX};
+use crate::admission::Reservation;
 use crate::edge::dns::{self, Settings};
 use crate::edge::execute::{execute, execute_counted};
+use crate::edge::pieces::Streamed;
 use crate::edge::protection::{Origin, guard};
-use crate::edge::turns::Name;
 use crate::edge::{held, login};
 use crate::handle::AgentHandle;
 use crate::rpc::Responses;
@@ -52,8 +51,8 @@ pub(crate) struct ForwardedRequests {
 impl ForwardedRequests {
     pub(crate) fn new(agent: AgentHandle, dns: Settings, edge: Handle) -> Self {
         let (tasks, running, counts) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
-        agent.shared().edge.http_turns.follow(&edge);
-        agent.shared().edge.dns_turns.follow(&edge);
+        agent.shared().edge.http_reads.follow(&edge);
+        agent.shared().edge.dns_reads.follow(&edge);
         Self { agent, dns, edge, tasks, running, counts }
     }
 
@@ -80,29 +79,29 @@ impl ForwardedRequests {
         let changes = forward.request.changes();
         let may_refuse = !changes
             && matches!(&forward.request, Request::Http(it) if !memory::is_essential(&it.path));
-        let takes_turns = may_refuse
+        let may_be_costly = may_refuse
             && matches!(&forward.request, Request::Http(it) if memory::may_be_costly(&it.as_request()));
         // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
         // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
         let is_short_read = |it: &http::OwnedRequest| {
             // A request that may be repeated although its method changes something waits for a lock.
             let may_wait = it.method.changes() || memory::may_wait(&it.path, &it.query);
-            !takes_turns && !may_wait && !responses.has_backlog()
+            !may_be_costly && !may_wait && !responses.has_backlog()
         };
         let is_cheap = matches!(&forward.request, Request::Http(it)
             if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000 && (changes || is_short_read(it)));
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let mut answer = Box::pin(async move {
             let answering = pin!(async {
-                let mut result =
-                    answer(&agent, &dns, (from, &peer), (forward, tracking), wait).await;
-                (room_to_send(&agent, &mut result).await, result)
+                let mut result = answer(&agent, &dns, from, &peer, forward, tracking, wait).await;
+                (reserve_copy(&agent, &mut result).await, result)
             });
-            let lacks_turn = || agent.shared().edge.http_turns.refusal().filter(|_| takes_turns);
-            let (_share, result) = tokio::select! {
+            let lacks_thread =
+                || agent.shared().edge.http_reads.refusal().filter(|_| may_be_costly);
+            let (_reservation, result) = tokio::select! {
                 biased;
                 answered = answering => answered,
-                error = agent.protection().account().refuse_within(wait, lacks_turn), if may_refuse => {
+                error = agent.budget().refuse_within(wait, lacks_thread), if may_refuse => {
                     (None, Reply::to_forward(Err(error)))
                 }
             };
@@ -151,17 +150,19 @@ impl ForwardedRequests {
 async fn answer(
     agent: &AgentHandle,
     dns: &Settings,
-    (from, peer): (ServerId, &Peer),
-    (Forward { request, recipient }, tracking): (Forward, Option<Tracking>),
+    from: ServerId,
+    peer: &Peer,
+    Forward { request, recipient }: Forward,
+    tracking: Option<Tracking>,
     wait: Duration,
 ) -> Result<Reply, RpcError> {
     recipient.check(&agent.view())?;
     let answer = match request {
         Request::Http(request) if let Some(it) = tracking.filter(|it| it.is_inquiry()) => {
-            Box::pin(answer_inquiry(agent, &request.as_request(), (&recipient, it), wait)).await
+            Box::pin(answer_inquiry(agent, &request.as_request(), &recipient, it, wait)).await
         }
         Request::Http(request) => {
-            answer_http(agent, from, &request.as_request(), (&recipient, tracking.as_ref()), wait)
+            answer_http(agent, from, &request.as_request(), &recipient, tracking.as_ref(), wait)
                 .await
         }
         Request::Tracked(_) => unreachable!("the tracking is detached"),
@@ -187,16 +188,15 @@ async fn answer(
 async fn answer_inquiry(
     agent: &AgentHandle,
     request: &http::Request<'_>,
-    (from, tracking): (&Recipient, Tracking),
+    from: &Recipient,
+    tracking: Tracking,
     wait: Duration,
 ) -> Result<Answer, Error> {
-    let account = agent.protection().account();
-    let take = |(rank, len)| account.take(Purpose::Bodies, rank, len);
-    let body = memory::cost_of_body(request.path, request.body.len());
-    let _body = body.map(|it| take((Rank::Urgent, it))).transpose()?;
+    let reserve = |claim| agent.budget().try_reserve(claim);
+    let _body = Claim::of_forwarded_body(request).map(reserve).transpose()?;
     let mut attempt = Attempt::default();
     loop {
-        let parsed = memory::cost_of_parsing(request).map(take).transpose()?;
+        let parsed = Claim::of_parsing(request).map(reserve).transpose()?;
         let call =
             agent.arrival(&agent.view(), Some(from)).inquiry(request, tracking, &mut attempt)?;
         drop(parsed);
@@ -211,22 +211,24 @@ async fn answer_inquiry(
 }
 
 /// Waits for the memory of the copy of a response that the connection sends. Without it, a read fails.
-async fn room_to_send(agent: &AgentHandle, result: &mut Result<Reply, RpcError>) -> Option<Share> {
+async fn reserve_copy(
+    agent: &AgentHandle,
+    result: &mut Result<Reply, RpcError>,
+) -> Option<Reservation> {
     let Ok(Reply::Response(response)) = result else { return None };
     let len =
         Some(response.body.len()).filter(|it| CONNECTION_LEN < *it && response.meta.is_some())?;
-    let (account, deadline) = (agent.protection().account(), Instant::now() + WAIT_MAX);
-    let share =
-        Box::pin(account.wait_for((Purpose::Answers, Rank::Urgent), memory::cost(len), deadline))
-            .await;
-    share.map_err(|error| **response = error.into()).ok()
+    let reservation =
+        agent.budget().reserve(Claim::urgent(Purpose::Answers, memory::cost(len))).await;
+    reservation.map_err(|error| **response = error.into()).ok()
 }
 
 async fn answer_http(
     agent: &AgentHandle,
     from: ServerId,
     request: &http::Request<'_>,
-    (recipient, tracking): (&Recipient, Option<&Tracking>),
+    recipient: &Recipient,
+    tracking: Option<&Tracking>,
     wait: Duration,
 ) -> Result<Answer, Error> {
     let origin = match recipient {
@@ -242,10 +244,8 @@ async fn answer_http(
     {
         return Ok(response.into());
     }
-    let cost = memory::cost_of_body(request.path, request.body.len())
-        .filter(|_| request.path != snapshot::PATH);
-    let take = |it| agent.protection().account().take(Purpose::Bodies, Rank::Urgent, it);
-    let _body = cost.map(take).transpose()?;
+    let claim = Claim::of_forwarded_body(request).filter(|_| request.path != snapshot::PATH);
+    let _body = claim.map(|it| agent.budget().try_reserve(it)).transpose()?;
     let answer = pin!(agent.answer(request, Some((recipient, tracking)), |step| async move {
         if let Step::Login(step) = &step {
             return Box::pin(login::answer(agent, step, tracking.copied())).await;
@@ -256,7 +256,7 @@ async fn answer_http(
         if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
-        execute_counted(agent, (step, request), Some(wait)).await
+        execute_counted(agent, step, request, Some(wait)).await
     }));
     let relayed = is_fetch.then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
     let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await?;
@@ -284,39 +284,29 @@ async fn answer_query(
     query: &RemoteQuery,
     wait: Duration,
 ) -> Result<Answer, Error> {
-    let (mut attempt, turns) = (Attempt::default(), &agent.shared().edge.http_turns);
-    let name = Name::of(&cbor::encode(query), "of other datacenters");
+    let (mut attempt, reads) = (Attempt::default(), &agent.shared().edge.http_reads);
+    let key = Some(CostKey::of(&cbor::encode(query), "of other datacenters"));
     loop {
-        let (turn, start) = (turns.turn(name, true).await, agent.now());
-        let step = agent.arrival(&agent.view(), None).remote_query(query, &attempt);
-        turns.record(name, agent.now().since(start));
-        drop(turn);
+        let permit = reads.permit(key, true).await;
+        let step =
+            reads.measure(key, || agent.arrival(&agent.view(), None).remote_query(query, &attempt));
+        drop(permit);
         let reply = execute(agent, step, Some(wait)).await?;
         let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
         attempt.restart(reason);
     }
 }
 
-/// Renders the whole body for an agent that does not fetch pieces, and yields to other tasks after each piece. Stops
-/// once the body is too long to be forwarded.
+/// Renders the whole body for an agent that does not fetch pieces. Stops once the body is too long to be forwarded.
 async fn render_all(
     agent: &AgentHandle,
-    mut response: Response,
+    response: Response,
     pieces: Pieces,
 ) -> Result<Response, Error> {
-    let account = agent.protection().account();
-    let (mut body, mut share) = (BytesMut::new(), account.record(Purpose::Answers, 0));
-    for piece in pieces {
-        share.grow_to(Rank::Large, memory::cost(body.len() + piece.len()))?;
-        body.extend_from_slice(&piece);
-        if RESPONSE_LEN_MAX < body.len() {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    response.body = body.freeze();
-    account.hold(&mut response.body, None);
-    Ok(response)
+    let list = Streamed::of_list(response, pieces, agent.budget());
+    let Streamed { response, rest } = list.collect(agent.budget(), RESPONSE_LEN_MAX).await?;
+    let lacks_memory = rest.is_some() && response.body.len() <= RESPONSE_LEN_MAX;
+    if lacks_memory { Err(Purpose::Answers.refusal()) } else { Ok(response) }
 }
 
 /// The maximum number of requests in progress that one agent has forwarded.

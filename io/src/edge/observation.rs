@@ -66,7 +66,7 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let meter = agent.meter();
     stats.lan.counters.iter().for_each(|(counter, total)| meter.raise(*counter, *total));
     meter.raise(Counter::GossipUnreadable, gossip::unreadable_count());
-    let (account, refused) = agent.protection().account().read();
+    let (account, refused) = agent.budget().ask(|it, _| (it.ledger().clone(), it.refused()));
     meter.raise(Counter::MemoryRefused, refused);
     let measured = meter.read(agent.now());
     let mut observed = agent.observer().lock();

@@ -26,7 +26,7 @@ use super::outbox::Outbox;
 use super::pool::{CallResult, Kind, Queued};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc, probe};
-use crate::account::Account;
+use crate::admission::MemoryBudget;
 use crate::net::Net;
 use crate::tls::Stream;
 
@@ -295,7 +295,7 @@ impl<N: Net> Conn<N> {
         outdated: impl Future<Output = ()>,
     ) -> Ended {
         let mut outdated = pin!(outdated);
-        let (limits, account) = (self.rpc.0.limits, self.rpc.account());
+        let (limits, budget) = (self.rpc.0.limits, self.rpc.budget());
         // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
         let (mut sent_at, mut silent_since) = (Instant::now(), None);
         let may_probe =
@@ -303,8 +303,8 @@ impl<N: Net> Conn<N> {
         // The task that probes the silent peer, and ends to give it up.
         let (mut probing, mut alarm) = (JoinSet::new(), Alarm::default());
         loop {
-            match self.receive(&mut duplex.incoming, remote, &account) {
-                Ok(true) => account.let_arrivals_pass().await,
+            match self.receive(&mut duplex.incoming, remote, &budget) {
+                Ok(true) => budget.backpressure().await,
                 Ok(false) => {}
                 Err(error) => return Ended::Broken(error),
             }
@@ -369,7 +369,7 @@ impl<N: Net> Conn<N> {
         &mut self,
         incoming: &mut BytesMut,
         remote: &Remote,
-        account: &Account,
+        budget: &MemoryBudget,
     ) -> io::Result<bool> {
         let mut is_long = false;
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -378,7 +378,7 @@ impl<N: Net> Conn<N> {
             match codec::decode(&payload) {
                 Ok(Frame::Response { id, mut result }) => {
                     if let Ok(Reply::Response(response)) = &mut result {
-                        is_long |= account.on_arrival(&mut response.body);
+                        is_long |= budget.on_arrival(&mut response.body);
                     }
                     if self.pending.remove(id).is_some() {
                         // Only the handshake of a server tells this agent that it is evicted.

@@ -12,10 +12,10 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, sleep};
 use tribune_base::time::Duration;
+use tribune_core::admission::{CanAllocate, QUEUE_TIMEOUT};
 
 use super::frame;
-use crate::account::WAIT_MAX;
-use crate::memory::has_gaps;
+use crate::memory::can_allocate;
 
 /// A stream with a buffer for each direction.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) struct Duplex<S> {
     is_incoming_long: bool,
     /// Since when a long frame has waited for its buffer.
     lacks_room_since: Option<Instant>,
-    has_gaps: fn([usize; 2]) -> bool,
+    can_allocate: CanAllocate,
 }
 
 /// A step of a connection.
@@ -55,7 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
             outgoing_peak: 0,
             is_incoming_long: false,
             lacks_room_since: None,
-            has_gaps,
+            can_allocate,
         }
     }
 
@@ -69,7 +69,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
         let was_long = std::mem::replace(&mut self.is_incoming_long, long.is_some());
         let fits = if long.is_some() { needed <= self.incoming.capacity() } else { !was_long };
         if !fits {
-            if long.is_some() && !(self.has_gaps)([needed; 2]) {
+            if long.is_some() && !(self.can_allocate)(&[needed; 2]) {
                 return false;
             }
             let rest = std::mem::replace(&mut self.incoming, BytesMut::with_capacity(needed));
@@ -88,7 +88,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
         }
         self.outgoing_peak = self.outgoing_peak.max(self.outgoing.len());
         while !self.fit_incoming() {
-            if WAIT_MAX <= self.lacks_room_since.get_or_insert_with(Instant::now).elapsed() {
+            if QUEUE_TIMEOUT <= self.lacks_room_since.get_or_insert_with(Instant::now).elapsed() {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
             sleep(Duration::from_millis(5)).await;
@@ -164,11 +164,11 @@ async fn a_long_frame_waits_for_room_and_then_ends_its_connection() {
     let (mut peer, stream) = tokio::io::duplex(sent.len());
     peer.write_all(&sent[100..]).await.unwrap();
     let (mut duplex, start) = (Duplex::new(stream, sent[..100].into()), Instant::now());
-    duplex.has_gaps = |_| false;
+    duplex.can_allocate = |_| false;
     assert_eq!(duplex.progress().await.unwrap_err().kind(), io::ErrorKind::OutOfMemory);
-    assert_eq!(start.elapsed(), WAIT_MAX);
+    assert_eq!(start.elapsed(), QUEUE_TIMEOUT);
 
-    duplex.has_gaps = |_| true;
+    duplex.can_allocate = |_| true;
     assert_eq!(duplex.progress().await.unwrap(), Progress::Read);
     assert_eq!(duplex.incoming, sent);
 }

@@ -86,7 +86,7 @@ use tokio::sync::watch;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
-use crate::account::Account;
+use crate::admission::MemoryBudget;
 pub use crate::frame;
 pub(crate) use crate::gossip::Guard;
 use crate::throttle::LogThrottle;
@@ -107,8 +107,8 @@ pub struct Rpc(Arc<Shared>);
 
 /// What connections to other agents share with those of clients.
 pub(crate) trait Protect: std::fmt::Debug + Send + Sync {
-    /// The account of memory.
-    fn shared_account(&self) -> Account;
+    /// The budget of memory.
+    fn shared_budget(&self) -> MemoryBudget;
 
     /// Records a refused connection in the audit log.
     fn peer_refused(&self, address: &str, reason: &str);
@@ -189,9 +189,9 @@ impl Rpc {
         _ = self.0.protection.set(protection);
     }
 
-    /// The account of memory of that protection.
-    fn account(&self) -> Account {
-        self.0.protection.get().map(|it| it.shared_account()).unwrap_or_default()
+    /// The budget of memory of that protection.
+    fn budget(&self) -> MemoryBudget {
+        self.0.protection.get().map(|it| it.shared_budget()).unwrap_or_default()
     }
 
     /// Sets the keys that peers have to prove, and the runtime for TLS handshakes.

@@ -10,8 +10,9 @@ use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
-use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
 use tribune_base::id::ServerId;
+use tribune_core::admission::Claim;
 use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
 use super::alarm::Alarm;
@@ -25,7 +26,7 @@ use super::preamble::HandshakeError;
 use super::strangers::Strangers;
 use super::{Limits, Rpc};
 use crate::accept::Acceptor;
-use crate::account::{Account, Share};
+use crate::admission::{MemoryBudget, Reservation};
 use crate::limit::{Connections, Refusal};
 use crate::net::{Listener, Stream};
 use crate::tls::enroll;
@@ -61,13 +62,13 @@ pub struct Responses {
     waiting: Arc<AtomicUsize>,
     waiting_max: usize,
     frame_len_max: usize,
-    account: Account,
+    budget: MemoryBudget,
 }
 
 /// An item in the queue of a connection.
 #[derive(Debug)]
 enum Queued {
-    Response(CallId, Payload, Option<Share>),
+    Response(CallId, Payload, Option<Reservation>),
     /// Requests a confirmation when all responses are written.
     Flush(oneshot::Sender<()>),
 }
@@ -117,28 +118,28 @@ impl Responses {
         let mut payload = codec::encode(&Frame::Response { id, result });
         let (waiting, cost) = (self.waiting.load(Ordering::Relaxed), memory::cost(payload.len()));
         // The agent asks for a lost delivery again. Other responses have waited for room, or cannot be refused.
-        let share = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
-            true => self.account.take(Purpose::Subscriptions, Rank::Urgent, cost),
-            false => Ok(self.account.record(Purpose::Answers, cost)),
+        let reservation = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
+            true => self.budget.try_reserve(Claim::urgent(Purpose::Subscriptions, cost)),
+            false => Ok(self.budget.record(Purpose::Answers, cost)),
         });
         // Long responses leave room for short ones.
-        let max = self.waiting_max - if share.is_some() { self.waiting_max / 8 } else { 0 };
-        let (mut share, has_room) =
-            (share.transpose(), waiting == 0 || waiting + payload.len() <= max);
+        let max = self.waiting_max - if reservation.is_some() { self.waiting_max / 8 } else { 0 };
+        let (mut reservation, has_room) =
+            (reservation.transpose(), waiting == 0 || waiting + payload.len() <= max);
         let error = if self.frame_len_max < payload.len() {
             Some(RpcError::Unsupported)
-        } else if !has_room || share.is_err() {
+        } else if !has_room || reservation.is_err() {
             Some(RpcError::Overloaded)
         } else {
             None
         };
         if let Some(error) = error {
-            (payload, share) =
+            (payload, reservation) =
                 (codec::encode(&Frame::Response { id, result: Err(error) }), Ok(None));
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
-        let _ = self.queue.send(Queued::Response(id, payload, share.unwrap_or_default()));
+        let _ = self.queue.send(Queued::Response(id, payload, reservation.unwrap_or_default()));
     }
 
     /// Whether more responses wait than a read of the peer takes.
@@ -272,7 +273,7 @@ impl Server {
             waiting: Arc::default(),
             waiting_max: limits.responses_len_max,
             frame_len_max: limits.frame_len_max,
-            account: self.rpc.account(),
+            budget: self.rpc.budget(),
         };
         let mut sending = Sending::default();
         let mut arriving = Arriving::default();
@@ -372,16 +373,18 @@ impl Server {
 /// What a connection has taken from its queue. A long payload is copied part by part, so that it exists only once.
 #[derive(Default)]
 struct Sending {
-    waiting: Outbox<(CallId, Payload, Option<Share>)>,
+    waiting: Outbox<(CallId, Payload, Option<Reservation>)>,
     /// The part of a payload that is not in the buffer yet.
-    rest: Option<(Payload, Option<Share>)>,
+    rest: Option<(Payload, Option<Reservation>)>,
     flush: Option<oneshot::Sender<()>>,
 }
 
 impl Sending {
     fn add(&mut self, queued: Queued) {
         match queued {
-            Queued::Response(id, it, share) => self.waiting.push(it.len(), (id, it, share)),
+            Queued::Response(id, it, reservation) => {
+                self.waiting.push(it.len(), (id, it, reservation))
+            }
             Queued::Flush(it) => self.flush = Some(it),
         }
     }
@@ -399,10 +402,10 @@ impl Sending {
     fn fill(&mut self, outgoing: &mut BytesMut, len_max: usize, responses: &Responses) {
         while outgoing.len() < len_max {
             if self.rest.is_none() {
-                let Some((_, payload, share)) = self.waiting.pop() else { return };
+                let Some((_, payload, reservation)) = self.waiting.pop() else { return };
                 responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
                 payload.put_header(outgoing);
-                self.rest = Some((payload, share));
+                self.rest = Some((payload, reservation));
             }
             self.rest.take_if(|it| it.0.put_part(outgoing));
         }

@@ -62,7 +62,7 @@ impl Https {
         Ok(Self(settings.server_config(
             material,
             Arc::new(clients),
-            &[b"http/1.1", b"http/1.0"],
+            &[b"h2", b"http/1.1", b"http/1.0"],
         )?))
     }
 
@@ -86,7 +86,7 @@ impl HttpsListener {
         Self { listener, https, handshake_max, log_throttle: Arc::default(), is_http2: false }
     }
 
-    /// Offers HTTP/2 instead of HTTP/1, as gRPC requires.
+    /// Offers only HTTP/2, as gRPC requires.
     #[must_use]
     pub fn for_http2(self) -> Self {
         Self { is_http2: true, ..self }

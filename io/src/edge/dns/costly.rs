@@ -1,18 +1,19 @@
-//! Questions whose answers take long to compute. They [take turns](crate::edge::turns).
+//! Questions whose answers take long to compute. They wait in a [fair queue](tribune_core::admission::FairQueue).
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tribune_api::dns::Config;
 use tribune_api::dns::name::{self, Lookup};
 use tribune_base::time::Duration;
 use tribune_core::View;
+use tribune_core::admission::CostKey;
 
 use super::Source;
 use super::wire::first_question;
-use crate::edge::turns::{Name, Turns};
+use crate::admission::CostlyReads;
 
 /// The record of the time that the name in a question takes.
 #[derive(Clone, Copy)]
-pub(super) struct Cost<'a>(Option<(&'a Turns, Name)>);
+pub(super) struct Cost<'a>(Option<(&'a CostlyReads, CostKey)>);
 
 impl<'a> Cost<'a> {
     /// For a question that is not measured.
@@ -21,7 +22,7 @@ impl<'a> Cost<'a> {
     pub(super) fn of(source: &'a impl Source, packet: &[u8]) -> Self {
         Self(source.agent().and_then(|agent| {
             Some((
-                &agent.shared().edge.dns_turns,
+                &agent.shared().edge.dns_reads,
                 name_in(packet, &agent.view(), &source.config())?,
             ))
         }))
@@ -29,45 +30,45 @@ impl<'a> Cost<'a> {
 
     /// The record of a further computation for the same question.
     pub(super) fn of_second_part(self) -> Self {
-        Self(self.0.map(|(turns, name)| (turns, name.next())))
+        Self(self.0.map(|(reads, name)| (reads, name.next())))
     }
 
     pub(super) fn is_high(self) -> bool {
-        self.0.is_some_and(|(turns, name)| turns.is_costly(name))
+        self.0.is_some_and(|(reads, name)| reads.is_costly(name))
     }
 
     /// Computes an answer now.
     #[inline]
     pub(super) fn measure<T>(self, compute: impl FnOnce() -> T) -> T {
-        let start = self.0.map(|it| (it, Instant::now()));
-        let answer = compute();
-        start.inspect(|((turns, name), at)| turns.record(*name, at.elapsed()));
-        answer
+        match self.0 {
+            Some((reads, key)) => reads.measure(Some(key), compute),
+            None => compute(),
+        }
     }
 
     /// Computes an answer in its turn. `None`: too many costly questions came before it.
     pub(super) async fn in_turn<T>(self, compute: impl FnOnce() -> T) -> Option<T> {
-        let mut _turn = None;
-        if let Some((turns, name)) = self.0.filter(|_| self.is_high()) {
-            _turn = Box::pin(timeout(WAIT_MAX, turns.turn(name, true))).await.ok()?;
+        let mut _permit = None;
+        if let Some((reads, name)) = self.0.filter(|_| self.is_high()) {
+            _permit = Box::pin(timeout(WAIT_MAX, reads.permit(Some(name), true))).await.ok()?;
         }
         Some(self.measure(compute))
     }
 }
 
 /// The names of a service are one family, with any tag.
-fn name_in(packet: &[u8], view: &View, config: &Config) -> Option<Name> {
+fn name_in(packet: &[u8], view: &View, config: &Config) -> Option<CostKey> {
     let (mut labels, mut at) = (first_question(packet)?.0.to_ascii_lowercase(), 0);
     while let Some(len) = labels.get_mut(at) {
         at += 1 + usize::from(std::mem::replace(len, b'.'));
     }
     let text = String::from_utf8_lossy(labels.get(1..)?);
     Some(match name::parse(&text, config).map(|it| it.lookup) {
-        Ok(Lookup::PreparedQuery(name)) => Name::of_query(name, view),
+        Ok(Lookup::PreparedQuery(name)) => CostKey::of_prepared_query(name, view),
         Ok(
             Lookup::Service { name, .. } | Lookup::Location { name, .. } | Lookup::Mesh(name, _),
-        ) => Name::of(&labels, name),
-        Ok(_) | Err(_) => Name::of(&labels, "."),
+        ) => CostKey::of(&labels, name),
+        Ok(_) | Err(_) => CostKey::of(&labels, "."),
     })
 }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::time::timeout;
-use tribune_api::dns::{Config, OwnRecords, Rcode};
+use tribune_api::dns::{Config, OwnRecords};
 use tribune_api::http::Response;
-use tribune_api::repeated;
+use tribune_core::fallback::Verdict;
 use tribune_core::rpc::Recipient;
 
 use super::wire::{adapted, answer_key, is_complete, rcode};
-use super::{ReceivedQuestion, Source, ask};
+use super::{ReceivedQuestion, Source, ask, plain};
+use crate::edge::fallback::Served;
 use crate::handle::AgentHandle;
 
 /// Returns the response of a server, or else the last one that may be repeated.
@@ -20,48 +20,29 @@ pub(super) async fn ask_server(
     question: &ReceivedQuestion,
     source: &impl Source,
 ) -> Option<Bytes> {
-    let (config, asked) = (source.config(), agent.now());
-    let asking = ask(agent, question, source, Recipient::AnyServer);
+    let (config, asking) = (source.config(), ask(agent, question, source, Recipient::AnyServer));
     let Some(key) = answer_key(question, (source.attempt(), &agent.view()), &config) else {
         return Some(asking.await.ok()?.body);
     };
-    let own = (agent.clone(), key.clone(), question.clone(), Arc::clone(&config));
-    let recording = async move {
-        let ((agent, key, question, config), response) = (own, asking.await.ok()?);
-        let has = |it: Rcode| rcode(&response.body) == Some(it as u8);
-        if let Some(rcode) = [Rcode::NoError, Rcode::NxDomain].into_iter().find(|it| has(*it)) {
-            let replaces =
-                rcode == Rcode::NoError && is_complete(&response.body, &question, &config);
-            let mut last = agent.shared().edge.last_answers();
-            if replaces {
-                last.replace_formats(&key, asked);
-            }
-            last.record(key, asked, rcode, &response);
+    let ask = || {
+        let (question, config) = (question.clone(), Arc::clone(&config));
+        async move {
+            let response = asking.await.unwrap_or_else(|_| plain(Bytes::new()));
+            let verdict = |it| Verdict::of_dns(it, is_complete(&response.body, &question, &config));
+            (rcode(&response.body).map_or(Verdict::Failed, verdict), response.into())
         }
-        Some(response)
     };
-    let edge = &agent.shared().edge;
-    let patience = edge.last_answers().patience(&key, (&agent.view(), asked), &config);
-    let response = match patience {
-        None => recording.await,
-        Some(it) if it.is_zero() => None,
-        // A slow response is still recorded after its client has got the earlier one.
-        Some(it) => timeout(it, tokio::spawn(recording)).await.ok().and_then(Result::ok).flatten(),
-    };
-    let is_answered = response.as_ref().is_some_and(|it| {
-        rcode(&it.body) != Some(Rcode::ServFail as u8) && !repeated::lacks_datacenters(it)
-    });
-    if is_answered {
-        let response = response?;
-        if OwnRecords::may_be_outdated(&response) {
-            return amended(agent, &response, question, &config).await;
+    let terms = || key.terms(&agent.view(), &config);
+    let body = match agent.shared().edge.dns_fallback.answer(&key, terms, ask).await {
+        Served::New(new) if OwnRecords::may_be_outdated(&new.response) => {
+            amended(agent, &new.response, question, &config).await
         }
-        return Some(response.body);
-    }
-    let response = response.map(|it| it.body);
-    let last = edge.last_answers().repeat(&key, (&agent.view(), agent.now()), &config);
-    let Some(last) = last else { return response };
-    amended(agent, &last, question, &config).await.or(response)
+        Served::New(new) => Some(new.response.body),
+        Served::Earlier(earlier, failure) => amended(agent, &earlier.response, question, &config)
+            .await
+            .or_else(|| Some(failure?.body)),
+    };
+    body.filter(|it| !it.is_empty())
 }
 
 /// Returns a response without the agent's own instances that clients should no longer use. `None`: no other is left.

@@ -11,12 +11,12 @@ use tokio::task::JoinSet;
 use tracing::debug;
 use tribune_api::agent::Timer;
 use tribune_api::dns::Elsewhere;
+use tribune_core::admission::SLOW_READ;
 
 use super::costly::Cost;
 use super::{
     FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, answer, ask_elsewhere, caller_at,
 };
-use crate::edge::turns::SLOW;
 use crate::handle::AgentHandle;
 pub(super) use socket::Socket;
 pub use socket::Wildcard;
@@ -71,7 +71,7 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
         if let (Some(agent), Some(start)) = (source.agent(), start) {
             let time = agent.now().since(start);
             agent.meter().time_all(Timer::DnsQuery, time / count, count.into());
-            was_slow = SLOW <= time;
+            was_slow = SLOW_READ <= time;
         }
     }
 }

@@ -4,10 +4,11 @@
 //!   body ──> [ thread: decompresses and verifies ] ──> chunks ──> one request each ──> commit
 //! ```
 
-use std::future::poll_fn;
 use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -16,33 +17,15 @@ use tracing::info;
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::snapshot::{Upload, UploadAction};
+use tribune_core::admission::BODY_TIMEOUT;
 
-use super::framing::Framing;
-use super::receive::BODY_PAUSE_MAX;
-use super::socket::Socket;
-use super::{Api, answer};
+use super::Api;
 use crate::backup::archive::{self, Meta};
-
-/// A body while it arrives.
-pub(super) type Parts = mpsc::Receiver<io::Result<Bytes>>;
-
-/// Reads a body as fast as the receiver of `parts` takes it.
-pub(super) async fn pass_body(
-    socket: &mut Socket<'_>,
-    framing: &mut Framing,
-    parts: mpsc::Sender<io::Result<Bytes>>,
-) {
-    while let Ok(place) = parts.reserve().await {
-        match poll_fn(|cx| socket.poll_part(cx, framing)).await {
-            Ok(Some(part)) => place.send(Ok(part)),
-            Ok(None) => return,
-            Err(error) => return place.send(Err(io::Error::other(error))),
-        }
-    }
-}
+use crate::edge::dispatch::answer;
+use crate::http_server::discard_body;
 
 /// Restores the backup in `body`. `request` has the parameters and the token of the client.
-pub(super) async fn restore(request: &Request<'_>, body: Parts, api: &Api) -> Response {
+pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) -> Response {
     let request = request.to_owned(&api.agent.view().context.node);
     let (mut upload, mut action) = Upload::begin(api.agent.new_id(), request);
     let (mut body, mut archive) = (Some(body), None);
@@ -72,7 +55,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Parts, api: &Api) -> Re
         body = Some(rest);
     }
     if let Some(body) = body {
-        discard(body).await;
+        discard_body(body, BODY_TIMEOUT).await;
     }
     response
 }
@@ -81,7 +64,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Parts, api: &Api) -> Re
 type Chunk = Result<Option<Bytes>, Error>;
 
 /// Reads the archive in a thread, until the receiver is dropped. The thread returns the rest of the body.
-fn read_archive(body: Parts) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Parts)>) {
+fn read_archive(body: Incoming) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Incoming)>) {
     let (sender, chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
     let reading = tokio::task::spawn_blocking(move || {
@@ -94,14 +77,9 @@ fn read_archive(body: Parts) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>
     (chunks, reading)
 }
 
-/// Many clients do not read the response before they have sent the whole body.
-async fn discard(mut body: Parts) {
-    _ = timeout(BODY_PAUSE_MAX, async { while let Some(Ok(_)) = body.recv().await {} }).await;
-}
-
 /// The body of a request, for a thread that may block.
 struct BodyReader {
-    body: Parts,
+    body: Incoming,
     rest: Bytes,
     runtime: Handle,
 }
@@ -110,11 +88,11 @@ impl Read for BodyReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             let frame =
-                self.runtime.block_on(async { timeout(BODY_PAUSE_MAX, self.body.recv()).await });
+                self.runtime.block_on(async { timeout(BODY_TIMEOUT, self.body.frame()).await });
             let Some(frame) = frame.map_err(|_| io::Error::other(Error::BodyTooSlow))? else {
                 break;
             };
-            self.rest = frame?;
+            self.rest = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
         }
         (&mut self.rest).reader().read(buf)
     }

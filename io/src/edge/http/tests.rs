@@ -1,18 +1,25 @@
 //! Tests of slow clients and long responses.
 
+mod http2;
+mod pieces;
 mod protocol;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_api::plan::Context;
 use tribune_base::id::Index;
-use tribune_core::{Freshness, View};
+use tribune_core::admission::BODY_TIMEOUT;
+use tribune_core::{Call, Freshness, View};
 use tribune_state::{self as state, Command, Store};
 
+use super::listener::serve;
 use super::*;
+use crate::admission::MemoryBudget;
 use crate::clock::Clock;
 use crate::entropy::Ids;
 use crate::handle::ToAgent;
@@ -35,7 +42,12 @@ fn api(store: &Store) -> (Api, mpsc::UnboundedReceiver<ToAgent>) {
     let context = Arc::new(Context::new("dc1", "n1"));
     let view = View::new(context);
     let view = View { is_server: true, snapshot: store.snapshot(), freshness, ..view };
-    let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view, Arc::default());
+    api_with(view, usize::MAX)
+}
+
+fn api_with(view: View, budget: usize) -> (Api, mpsc::UnboundedReceiver<ToAgent>) {
+    let protection = protection::Protection::default().with_memory(budget).into();
+    let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view, protection);
     let api = Api {
         agent,
         headers: Vec::new(),
@@ -57,20 +69,24 @@ fn open(api: Api, room: usize, kept: impl Send + 'static) -> (DuplexStream, watc
     let (stop_sender, stop) = watch::channel(false);
     let kept = (kept, stop_sender.clone());
     tokio::spawn(async move {
-        serve(Box::pin(server), REMOTE, api.into(), stop).await;
+        serve(Box::pin(server), FROM, Ok(false), api.into(), stop).await;
         drop(kept);
     });
     (client, stop_sender)
 }
 
-const REMOTE: Remote =
-    Remote { from: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1), is_spare: false };
+const FROM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 /// Reads one short response.
 async fn response(client: &mut DuplexStream) -> String {
     let mut answer = vec![0; 4_096];
     let len = client.read(&mut answer).await.unwrap();
     String::from_utf8_lossy(&answer[..len]).into_owned()
+}
+
+async fn used_after(seconds: u64, budget: &MemoryBudget, purpose: Purpose) -> usize {
+    sleep(Duration::from_secs(seconds)).await;
+    budget.used(purpose)
 }
 
 const GET: &[u8] = b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n";
@@ -101,26 +117,26 @@ async fn the_server_closes_a_connection_when_the_head_of_a_request_is_late() {
     sleep(Duration::from_secs(3_600)).await;
     client.write_all(&GET[..20]).await.unwrap();
     let start = Instant::now();
-    sleep(receive::HEAD_MAX / 2).await;
+    sleep(Timeouts::default().head / 2).await;
     client.write_all(&GET[20..25]).await.unwrap();
     assert_eq!(
         client.read(&mut [0; 8]).await.unwrap(),
         0,
         "the server did not close the connection"
     );
-    assert_eq!(start.elapsed().as_secs(), receive::HEAD_MAX.as_secs());
+    assert_eq!(start.elapsed().as_secs(), Timeouts::default().head.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_server_accepts_a_slow_body_while_it_makes_progress() {
-    let len = 64 * receive::BODY_STEP;
+    let len = 64 * 1_024;
     let head = format!("PUT /v1/kv/ HTTP/1.1\r\nHost: x\r\nContent-Length: {len}\r\n\r\n");
 
     let mut client = connect();
     client.write_all(head.as_bytes()).await.unwrap();
     for _ in 0..64 {
-        sleep(receive::BODY_PAUSE_MAX - Duration::from_secs(1)).await;
-        client.write_all(&[b'x'; receive::BODY_STEP]).await.unwrap();
+        sleep(BODY_TIMEOUT - Duration::from_secs(1)).await;
+        client.write_all(&[b'x'; 1_024]).await.unwrap();
     }
     let answer = response(&mut client).await;
     assert!(answer.contains("Missing key name"), "the body was not read: {answer}");
@@ -136,7 +152,7 @@ async fn the_server_accepts_a_slow_body_while_it_makes_progress() {
         }
     };
     assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
-    assert_eq!(start.elapsed().as_secs(), receive::BODY_PAUSE_MAX.as_secs());
+    assert_eq!(start.elapsed().as_secs(), BODY_TIMEOUT.as_secs());
 }
 
 #[tokio::test]
@@ -171,8 +187,8 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
 }
 
 #[tokio::test]
-async fn the_task_of_a_connection_leaves_most_of_its_share_for_buffers() {
+async fn the_task_of_a_connection_leaves_most_of_its_reservation_for_buffers() {
     let (api, stream) = (api(&Store::default()).0.into(), Box::pin(tokio::io::empty()));
-    let len = size_of_val(&*serve(stream, REMOTE, api, watch::channel(false).1));
+    let len = size_of_val(&serve(stream, FROM, Ok(false), api, watch::channel(false).1));
     assert!(len < CONNECTION_LEN / 2, "{len} bytes");
 }

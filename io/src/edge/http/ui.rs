@@ -1,15 +1,10 @@
 //! Requests of the web interface. One of them can take several requests to the agent.
 
-use std::cell::RefCell;
-use std::io::Write as _;
 use std::mem;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use tokio::task::JoinSet;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
@@ -18,32 +13,24 @@ use tribune_base::secret::Secret;
 use tribune_core::Answer;
 
 use super::Api;
-use super::head::RequestHeaders;
+use super::head::{Field, Head};
+use crate::edge::dispatch;
 use crate::edge::protection::{Origin, guard};
 
 /// Returns the token with which the user has signed in. It is valid only below `/ui/`.
-pub(super) fn token(
-    path: &str,
-    headers: &RequestHeaders<'_>,
-    body: &[u8],
-    api: &Api,
-) -> Option<Secret> {
+pub(super) fn token(path: &str, head: &Head, body: &[u8], api: &Api) -> Option<Secret> {
     path.strip_prefix("/ui/")?;
-    session(&api.agent.view().context.datacenter, headers).token(path, body)
+    session(&api.agent.view().context.datacenter, head).token(path, body)
 }
 
-fn session<'a>(datacenter: &'a str, headers: &'a RequestHeaders<'_>) -> Session<'a> {
-    Session::new(datacenter, headers.cookies.iter().copied())
+fn session<'a>(datacenter: &'a str, head: &'a Head) -> Session<'a> {
+    Session::new(datacenter, head.get(Field::Cookies).map(str::as_bytes).into_iter())
 }
 
 /// Answers a request below `/ui/`. Every error becomes a page.
-pub(super) async fn answer(
-    request: &Request<'_>,
-    headers: &RequestHeaders<'_>,
-    api: &Arc<Api>,
-) -> Answer {
-    let (context, sender) = (Arc::clone(&api.agent.view().context), headers.sender);
-    let session = session(&context.datacenter, headers);
+pub(super) async fn answer(request: &Request<'_>, head: &Head, api: &Arc<Api>) -> Answer {
+    let (context, sender) = (Arc::clone(&api.agent.view().context), head.sender());
+    let session = session(&context.datacenter, head);
     let mut response = if let Err(error) = api.admission().admit_form(request, &sender) {
         error.into()
     } else if Session::handles(request.path) {
@@ -59,13 +46,8 @@ pub(super) async fn answer(
     };
     response = ui::explain(request, &context, response);
     session.personalise(request, &mut response);
-    let is_whole = response.next.is_none();
-    if is_whole && COMPRESSED_LEN.contains(&response.body.len()) && headers.accepts_gzip() {
-        response.body = compress(response.body);
-        response.headers.push(("Content-Encoding", "gzip".to_owned()));
-    }
     // This may be a copy of the page that was counted.
-    api.agent.protection().account().hold(&mut response.body, None);
+    api.agent.budget().hold(&mut response.body, None);
     response.into()
 }
 
@@ -117,7 +99,7 @@ async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
         let request = Request { remote, ..request.as_request() };
         let execute = pin!(async {
             api.admission().admit(&request)?;
-            super::answer(&request, &api).await
+            dispatch::answer(&request, &api).await
         });
         let answer = guard(&api.agent, &request, Origin::Counted, execute).await;
         task.handle_response(&answer.map_or_else(Response::from, Response::from));
@@ -126,25 +108,8 @@ async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
 }
 
 async fn call(request: &Request<'_>, api: &Api) -> Response {
-    super::answer(request, api).await.map_or_else(Response::from, Response::from)
+    dispatch::answer(request, api).await.map_or_else(Response::from, Response::from)
 }
-
-/// Compresses a body. After a change, all open pages get the same one, so each thread keeps its last result.
-fn compress(body: Bytes) -> Bytes {
-    thread_local!(static LAST: RefCell<(Bytes, Bytes)> = RefCell::default());
-    LAST.with_borrow_mut(|(plain, compressed)| {
-        if *plain != body {
-            let mut encoder = GzEncoder::new(Vec::new(), Compression::new(3));
-            let result = encoder.write_all(&body).and_then(|()| encoder.finish());
-            (*plain, *compressed) = (body, result.expect("a vector takes all bytes").into());
-        }
-        compressed.clone()
-    })
-}
-
-/// The lengths of bodies that are compressed. Shorter ones fit into a packet, and longer ones would delay
-/// other connections.
-const COMPRESSED_LEN: std::ops::Range<usize> = 1 << 10..1 << 20;
 
 /// The maximum number of objects of one form that are changed at the same time.
 const RUNNING_MAX: usize = 32;

@@ -11,12 +11,12 @@ use tribune_api::acl::AgentToken;
 use tribune_api::admission::{HttpAdmission, Sender};
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
-use tribune_api::http::Request;
-use tribune_api::memory::{Purpose, Rank};
-use tribune_base::id::{Index, ServerId, Uuid};
-use tribune_core::{Answer, Call};
+use tribune_api::http::{Request, Response};
+use tribune_base::id::{ServerId, Uuid};
+use tribune_core::Call;
+use tribune_core::admission::can_wait;
 
-use crate::account::{Account, Share};
+use crate::admission::MemoryBudget;
 use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections};
 use crate::memory::Gauge;
@@ -38,7 +38,7 @@ pub struct Protection {
     pub audit: AuditLog,
     /// Counts the waiting requests of each address.
     parked: Connections,
-    account: Account,
+    budget: MemoryBudget,
 }
 
 /// Where a request comes from.
@@ -60,13 +60,13 @@ impl Protection {
         requests_max: usize,
     ) -> Self {
         let parked = Connections::new(requests_max / 4, 0);
-        Self { admission, rates, audit, parked, account: Account::default() }
+        Self { admission, rates, audit, parked, budget: MemoryBudget::default() }
     }
 
     /// Limits the memory of all requests together to `max` bytes.
     #[must_use]
     pub fn with_memory(self, max: usize) -> Self {
-        Self { account: Account::new(max), ..self }
+        Self { budget: MemoryBudget::new(max), ..self }
     }
 
     /// Also refuses requests when the process as a whole has little memory left, unless their memory has no limit.
@@ -75,33 +75,12 @@ impl Protection {
     ///
     /// The system cannot start another thread.
     pub fn follow_process(&self) -> std::io::Result<()> {
-        let is_limited = self.account.max() != usize::MAX;
-        Gauge::open().filter(|_| is_limited).map_or(Ok(()), |it| self.account.follow(it))
+        let is_limited = self.budget.max() != usize::MAX;
+        Gauge::open().filter(|_| is_limited).map_or(Ok(()), |it| self.budget.follow(it))
     }
 
-    pub(crate) const fn account(&self) -> &Account {
-        &self.account
-    }
-
-    /// Takes the memory for `call` until the result is dropped, if the call can wait.
-    pub(crate) fn share_for(
-        &self,
-        call: &Call,
-        request: &Request<'_>,
-    ) -> Result<Option<Share>, Error> {
-        if !can_wait(call) {
-            return Ok(None);
-        }
-        let read = if let Call::LookUp(lookup) = call {
-            lookup.read.as_ref()
-        } else if let Call::Read { read, .. } = call {
-            Some(read)
-        } else {
-            None
-        };
-        let filtered = read.filter(|_| request.query.contains("filter"));
-        let len = filtered.map_or(16 * request.query.len(), |it| it.query.memory_len());
-        self.account.take(Purpose::Queries, Rank::Urgent, WAITING_LEN + len).map(Some)
+    pub(crate) const fn budget(&self) -> &MemoryBudget {
+        &self.budget
     }
 
     /// Counts `call` as a waiting request of its client until the result is dropped, if it can wait.
@@ -122,8 +101,8 @@ impl Protection {
 }
 
 impl Protect for Protection {
-    fn shared_account(&self) -> Account {
-        self.account.clone()
+    fn shared_budget(&self) -> MemoryBudget {
+        self.budget.clone()
     }
 
     fn peer_refused(&self, address: &str, reason: &str) {
@@ -148,20 +127,13 @@ impl Origin<'_> {
     }
 }
 
-fn can_wait(call: &Call) -> bool {
-    matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
-        || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
-        || matches!(call, Call::LookUp(it) if it.read.is_some())
-        || matches!(call, Call::Lock(_) | Call::TrackedLock(..) | Call::Events(_))
-}
-
 /// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.
-pub(crate) async fn guard(
+pub(crate) async fn guard<A: AsRef<Response>>(
     agent: &AgentHandle,
     request: &Request<'_>,
     origin: Origin<'_>,
-    execute: impl Future<Output = Result<Answer, Error>> + Unpin,
-) -> Result<Answer, Error> {
+    execute: impl Future<Output = Result<A, Error>> + Unpin,
+) -> Result<A, Error> {
     let Protection { rates, audit, .. } = agent.protection();
     let admitted = rates
         .admit_credential(agent, request, origin)
@@ -181,7 +153,7 @@ pub(crate) async fn guard(
     }
     if let Some(operation) = operation {
         match &result {
-            Ok(answer) => operation.complete(&answer.response),
+            Ok(answer) => operation.complete(answer.as_ref()),
             Err(error) => operation.complete(&error.clone().into()),
         }
         agent.meter().count(Counter::AuditDropped, audit.take_dropped());
@@ -197,9 +169,6 @@ fn accessor(agent: &AgentHandle, request: &Request<'_>) -> Option<Uuid> {
     let token = request.token.map(|it| it.digest()).or_else(|| Some(default?.digest));
     view.caller(token, agent.now())?.accessor
 }
-
-/// The memory of a waiting request, besides that of its parameters.
-const WAITING_LEN: usize = 4 << 10;
 
 #[cfg(test)]
 mod tests;

@@ -13,10 +13,9 @@ use tracing::warn;
 use tribune_api::acl::internal;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
-use tribune_api::http::Request;
+use tribune_api::http::{Request, Response};
 use tribune_api::login::is_login;
 use tribune_base::time::Instant;
-use tribune_core::Answer;
 
 use super::Origin;
 use crate::handle::AgentHandle;
@@ -187,13 +186,13 @@ impl RateLimiter {
         &self,
         mut unfinished: Unfinished<'_>,
         request: &Request<'_>,
-        result: &mut Result<Answer, Error>,
+        result: &mut Result<impl AsRef<Response>, Error>,
     ) {
         let (agent, from) = (unfinished.agent, unfinished.from);
         let is_login = std::mem::take(&mut unfinished.is_login);
-        let is_refused = match &*result {
-            Ok(Answer { response, .. }) if is_login => response.status != 200,
-            Ok(Answer { response, .. }) => response.status == 403 && response.accessor.is_none(),
+        let is_refused = match result.as_ref().map(AsRef::as_ref) {
+            Ok(response) if is_login => response.status != 200,
+            Ok(response) => response.status == 403 && response.accessor.is_none(),
             Err(error) => is_login || matches!(error, Error::UnknownToken | Error::Denied(_)),
         };
         if is_refused && let Some(wait) = self.take(agent, Key::Refused(from), REFUSALS) {

@@ -14,6 +14,8 @@ use tribune_api::plan::Context;
 use tribune_base::secret::Secret;
 use tribune_core::{Step, View};
 
+use tribune_core::Answer;
+
 use super::*;
 use crate::clock::Clock;
 use crate::disk::rotate::Rotation;
@@ -38,8 +40,13 @@ fn request(method: Method, url: &str) -> Request<'_> {
 async fn send(agent: &AgentHandle, from: &str, method: Method, url: &str) -> Response {
     let sender = Sender::default();
     let origin = Origin::Client(SocketAddr::new(from.parse().unwrap(), 1), &sender);
-    let result =
-        guard(agent, &request(method, url), origin, ready(Ok(Response::empty(200).into()))).await;
+    let result = guard::<Answer>(
+        agent,
+        &request(method, url),
+        origin,
+        ready(Ok(Response::empty(200).into())),
+    )
+    .await;
     result.map_or_else(Response::from, Response::from)
 }
 
@@ -99,8 +106,13 @@ async fn invalid_credentials_stop_the_logins_of_their_address_and_nothing_else()
     let (agent, sender) = (leader(Rates::default(), AuditLog::default()), Sender::default());
     let origin = Origin::Client(([10, 0, 0, 1], 1).into(), &sender);
     for n in 0..25 {
-        let refused =
-            guard(&agent, &request(Get, "/v1/kv/a"), origin, ready(Err(Error::UnknownToken))).await;
+        let refused = guard::<Answer>(
+            &agent,
+            &request(Get, "/v1/kv/a"),
+            origin,
+            ready(Err(Error::UnknownToken)),
+        )
+        .await;
         assert_eq!(refused.unwrap_err().status(), if n < 20 { 403 } else { 429 });
     }
     assert_eq!(send(&agent, "10.0.0.1", Method::Post, "/v1/acl/l%6fgin").await.status, 429);
@@ -126,7 +138,11 @@ async fn a_login_counts_as_failed_unless_it_has_succeeded() {
                 let Some(result) = outcome.clone() else { return pending().await };
                 result
             });
-            _ = tokio::time::timeout(Duration::ZERO, guard(&agent, &login, origin, execute)).await;
+            _ = tokio::time::timeout(
+                Duration::ZERO,
+                guard::<Answer>(&agent, &login, origin, execute),
+            )
+            .await;
         }
         assert_eq!(
             send(&agent, "10.0.0.1", Method::Post, "/v1/acl/login").await.status,
@@ -151,11 +167,10 @@ async fn no_limit_keeps_a_client_agent_from_confirming_a_token() {
 async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     let agent = leader(Rates::default(), AuditLog::default());
     let Step::Submit(call) = agent.step(
-        &crate::edge::room::Room::new(&agent),
+        &crate::edge::evaluator::Evaluator::new(&agent),
         &request(Get, "/v1/kv/a?index=9"),
         None,
         &mut Default::default(),
-        None,
     ) else {
         panic!("no wait")
     };
@@ -173,7 +188,7 @@ async fn a_cancelled_request_has_both_records_and_they_contain_no_secret() {
     let path = temporary.path().join("audit");
     let agent = leader(Rates::default(), audit(&path, false));
     let request = request(Get, "/v1/acl/info/hunter2?token=hunter2");
-    let waiting = guard(&agent, &request, Origin::Counted, pending());
+    let waiting = guard::<Answer>(&agent, &request, Origin::Counted, pending());
     tokio::time::timeout(Duration::ZERO, waiting).await.unwrap_err();
     agent.protection().audit.flush().await;
     let log = std::fs::read_to_string(&path).unwrap();
@@ -188,7 +203,7 @@ async fn a_cancelled_request_has_both_records_and_they_contain_no_secret() {
 async fn a_full_disk_stops_requests_only_if_the_audit_log_is_enforced() {
     let agent = leader(Rates::default(), audit("/dev/full".as_ref(), true));
     let execute = pin!(async { panic!("the request was executed") });
-    let result = guard(&agent, &request(Put, "/v1/kv/a"), Origin::Counted, execute).await;
+    let result = guard::<Answer>(&agent, &request(Put, "/v1/kv/a"), Origin::Counted, execute).await;
     assert_eq!(result.unwrap_err(), Error::AuditFailed);
     assert_ne!(agent.protection().audit.take_dropped(), 0);
     let agent = leader(Rates::default(), audit("/dev/full".as_ref(), false));

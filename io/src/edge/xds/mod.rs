@@ -21,9 +21,11 @@ use tribune_core::Answer;
 use tribune_xds::status::Listener;
 use tribune_xds::{Discovery, Output, Query, QueryId, StreamId};
 
-use super::http::{Api, cached};
+use super::dispatch;
+use super::http::Api;
+use super::pieces::Streamed;
 use super::protection::{self, Origin};
-use crate::account::Share;
+use crate::admission::Reservation;
 use crate::handle::AgentHandle;
 use crate::limit::Connections;
 use crate::throttle::LogThrottle;
@@ -46,7 +48,7 @@ struct State {
     last_stream: u64,
     queries: BTreeMap<QueryId, AbortHandle>,
     /// The memory that the streams share.
-    share: Share,
+    reservation: Reservation,
 }
 
 impl Server {
@@ -57,7 +59,7 @@ impl Server {
             streams: BTreeMap::new(),
             last_stream: 0,
             queries: BTreeMap::new(),
-            share: api.agent.protection().account().record(Purpose::Queries, 0),
+            reservation: api.agent.budget().record(Purpose::Queries, 0),
         });
         let (connections, log_throttle) =
             (api.connections.share(CONNECTIONS_PER_ADDRESS), LogThrottle::default());
@@ -89,7 +91,7 @@ impl Server {
                 Output::Warn { subject, problem } => self.warn(&subject, &problem),
             }
         }
-        state.share.resize(state.machine.shared_len());
+        state.reservation.resize(state.machine.shared_len());
         result
     }
 
@@ -118,9 +120,9 @@ impl Server {
             if query.shows_rows() {
                 agent.protection().admission.admit(&request)?;
             }
-            match cached::whole(&request, &self.api).await? {
-                response if response.status == cached::TOO_LONG => Err(Purpose::Answers.refusal()),
-                response => Ok(Answer::from(response)),
+            match dispatch::collect(&request, &self.api).await? {
+                Streamed { response, rest: None } => Ok(Answer::from(response)),
+                Streamed { .. } => Err(Purpose::Answers.refusal()),
             }
         });
         let sender = Sender { user_agent: Some("xDS"), ..Sender::default() };

@@ -19,12 +19,13 @@ use tribune_api::error::Error;
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
+use tribune_core::admission::Claim;
 use tribune_xds::{Code, End, PATH, Requests, StreamId};
 
 use super::Server;
 use super::authority::with_plain_authority;
 use crate::accept::Acceptor;
-use crate::account::Share;
+use crate::admission::Reservation;
 use crate::net::{Listener, Stream};
 
 /// Accepts and serves connections until `stop` is true. Clients then keep their endpoints, and connect again.
@@ -35,12 +36,12 @@ where
 {
     let mut acceptor = Acceptor::new(listener, "xDS");
     while let Some((stream, from)) = acceptor.next_until(&mut stop).await {
-        let account = server.api.agent.protection().account();
+        let budget = server.api.agent.budget();
         let len = (2 + usize::from(L::HAS_TLS)) * CONNECTION_LEN;
-        let share = account.take(Purpose::Connections, Rank::Urgent, len);
+        let reservation = budget.try_reserve(Claim::urgent(Purpose::Connections, len));
         // The spare connections are for short requests of operators.
         let admitted = server.connections.admit(from.ip()).ok().filter(|it| !it.is_spare);
-        let (Ok(share), Some(admitted)) = (share, admitted) else {
+        let (Ok(reservation), Some(admitted)) = (reservation, admitted) else {
             let problem = "it is refused, because its address or the agent has too many";
             server.warn(&format!("a connection from {}", from.ip()), problem);
             continue;
@@ -54,7 +55,7 @@ where
             if let Err(error) = serving.await {
                 debug!(%from, %error, "an xDS connection failed");
             }
-            drop((share, admitted));
+            drop((reservation, admitted));
         });
     }
 }
@@ -132,7 +133,7 @@ struct Open<'a> {
     token: Option<Secret>,
     wake: Arc<Notify>,
     requests: Requests,
-    share: Share,
+    reservation: Reservation,
 }
 
 impl<'a> Open<'a> {
@@ -143,8 +144,8 @@ impl<'a> Open<'a> {
             state.streams.insert(StreamId(state.last_stream), Arc::clone(&wake));
             StreamId(state.last_stream)
         });
-        let share = server.api.agent.protection().account().record(Purpose::Queries, 0);
-        Self { server, id, from, token, wake, requests: Requests::default(), share }
+        let reservation = server.api.agent.budget().record(Purpose::Queries, 0);
+        Self { server, id, from, token, wake, requests: Requests::default(), reservation }
     }
 
     /// Passes requests to the machine, and its updates to the client. Ends with `None` if the stream has broken.
@@ -153,9 +154,9 @@ impl<'a> Open<'a> {
         input: &mut RecvStream,
         output: &mut SendStream<Bytes>,
     ) -> Result<Infallible, Option<End>> {
-        let account = self.server.api.agent.protection().account();
-        let (mut shedding, mut may_be_due) = (account.shedding(), false);
-        self.share.grow_to(Rank::Urgent, STREAM_LEN).map_err(exhausted)?;
+        let budget = self.server.api.agent.budget();
+        let (mut shedding, mut may_be_due) = (budget.shedding(), false);
+        self.reservation.grow_to(Rank::Urgent, STREAM_LEN).map_err(exhausted)?;
         loop {
             output.reserve_capacity(1);
             if may_be_due && output.capacity() != 0 {
@@ -167,8 +168,8 @@ impl<'a> Open<'a> {
                 may_be_due = update.is_some();
                 if let Some(mut update) = update {
                     let rank = Rank::of("", update.len());
-                    if !account.hold(&mut update, Some(rank)) {
-                        return Err(exhausted(account.refuse(Purpose::Answers)));
+                    if !budget.hold(&mut update, Some(rank)) {
+                        return Err(exhausted(budget.refuse(Purpose::Answers)));
                     }
                     output.send_data(update, false).map_err(|_| None)?;
                 }
@@ -176,7 +177,7 @@ impl<'a> Open<'a> {
             }
             tokio::select! {
                 biased;
-                _ = shedding.changed() => return Err(exhausted(account.refuse(Purpose::Queries))),
+                _ = shedding.changed() => return Err(exhausted(budget.refuse(Purpose::Queries))),
                 () = self.wake.notified() => may_be_due = true,
                 room = poll_fn(|cx| output.poll_capacity(cx)), if may_be_due => {
                     room.ok_or(None)?.map_err(|_| None)?;
@@ -203,8 +204,8 @@ impl<'a> Open<'a> {
         });
         // The stream that starts further queries needs room for them, although the server then counts them.
         let len = STREAM_LEN + len + self.requests.memory_len();
-        self.share.grow_to(Rank::Urgent, len + shared).map_err(exhausted)?;
-        self.share.resize(len);
+        self.reservation.grow_to(Rank::Urgent, len + shared).map_err(exhausted)?;
+        self.reservation.resize(len);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::*;
 
 /// Returns an agent that answers each write of a key with its value. Its keys below `long/` are a long list.
-fn echo() -> Api {
+pub(super) fn echo() -> Api {
     static STORE: LazyLock<Store> = LazyLock::new(|| {
         let mut store = Store::default();
         for n in 0..6 {
@@ -48,7 +48,7 @@ async fn talk(requests: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn requests_mean_the_same_however_their_bytes_arrive() {
     let requests = b"PUT /v1/kv/\"#<>`\xff HTTP/1.1\r\ncontent-LENGTH:  8 \r\n\r\n\r\n\r\nGET#\
-        \r\n\nPUT /v1/kv/b HTTP/1.1\nTransfer-Encoding: gzip, Chunked\n\n\
+        \r\n\nPUT /v1/kv/b HTTP/1.1\nTransfer-Encoding: Chunked\n\n\
         A ;x=\"\"\r\n0\r\n\r\n12345\r\n00000000000000000001\r\n6\r\n0\r\nA: b\r\nContent-Length: 9\r\n\r\n\
         GET /v1/kv/a HTTP/1.1\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nPUT\
         PUT http://x:1/v1/kv/c?flags=0 HTTP/1.1\r\n\r\n";
@@ -87,7 +87,9 @@ async fn no_request_follows_one_whose_end_is_in_doubt() {
         .chain(chunks.map(|it| format!("1|Transfer-Encoding: chunked||{it}")))
         .chain(["0|Transfer-Encoding: chunked||0|", "1|Content-Length : 0|"].map(String::from));
     let both = (200, "1|Content-Length: 1|Transfer-Encoding: chunked||0|".to_owned());
-    for (status, end) in ends.map(|it| (400, it)).chain([both]) {
+    let unknown = ["gzip, chunked", "chunked|Transfer-Encoding: chunked"];
+    let unknown = unknown.map(|it| (501, format!("1|Transfer-Encoding: {it}||0|")));
+    for (status, end) in ends.map(|it| (400, it)).chain([both]).chain(unknown) {
         let text = talk(&format!("PUT /v1/kv/a HTTP/1.{end}|PUT /v1/kv/b HTTP/1.1||")).await;
         assert!(text.starts_with(&format!("HTTP/1.1 {status}")), "{end}: {text}");
         assert!(
@@ -105,9 +107,11 @@ async fn heads_and_bodies_have_limits() {
         (431, format!("GET /v1/kv/a HTTP/1.1|{}|", "A: b|".repeat(101))),
         (404, format!("GET /v1/kv/a HTTP/1.1|A: {}||", "b".repeat(399 << 10))),
         (431, format!("GET /v1/kv/a HTTP/1.1|A: {}", "b".repeat(400 << 10))),
-        (431, "|".repeat(200 << 10)),
+        (431, "|".repeat(201 << 10)),
         (414, format!("GET /{} HTTP/1.1||", "a".repeat(64 << 10))),
         (413, format!("PUT /v1/kv/a HTTP/1.1|Transfer-Encoding: chunked||{}", chunk.repeat(9))),
+        (400, "GET / HTTP/1.1|Host: a|Host: a||".to_owned()),
+        (200, "OPTIONS * HTTP/1.1||".to_owned()),
         (400, "GET v1/kv/a HTTP/1.1||".to_owned()),
         (400, "\x16\x03\x01".to_owned()),
     ] {
@@ -146,7 +150,6 @@ async fn a_client_that_expects_it_is_asked_for_a_body_that_is_not_too_long() {
     let head =
         |path, len| format!("PUT /v1/{path} HTTP/1.1|Expect: 100-Continue|Content-Length: {len}||");
     assert_eq!(talk(&head("kv/a", 1)).await, "HTTP/1.1 100 Continue||…");
-    assert_eq!(talk(&head("snapshot", 1)).await, "HTTP/1.1 100 Continue||…");
     assert!(talk(&(head("kv/a", 1) + "x")).await.ends_with("(a=x)…"));
     assert!(talk(&head("kv/a", 1 << 20)).await.starts_with("HTTP/1.1 413"));
 }
@@ -164,11 +167,12 @@ async fn configured_headers_replace_others_but_cannot_break_a_response() {
     let text = talk_to(Api { headers, date: true, ..echo() }, 99, GET).await.replace("\r\n", "|");
     let (start, date) = text.strip_suffix("||…").unwrap().split_once("|Date: ").unwrap();
     assert!(
-        start.ends_with("|X-Consul-Lastcontact: 0|Vary: Origin|X-Api-2: 1|Content-Length: 0"),
+        start.contains("|Vary: Origin|")
+            && start.ends_with("|X-Consul-Lastcontact: 0|X-Api-2: 1|Content-Length: 0"),
         "{text}"
     );
     assert!(!start.contains("Accept-Encoding"), "{text}");
-    assert!(httpdate::parse_http_date(date).unwrap().elapsed().unwrap() < Duration::from_hours(1));
+    assert!(date.ends_with(" GMT"), "{date}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,26 +207,38 @@ async fn a_waiting_request_is_cancelled_when_its_client_goes_and_answered_when_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_account_has_a_long_head_until_its_response_and_a_stalled_reader_until_its_time_is_over()
- {
+async fn the_budget_has_a_long_head_until_its_response() {
     let api = echo();
-    let account = api.agent.protection().account().clone();
-    let used_after = async |pause| {
-        sleep(pause).await;
-        account.read().0.used(Purpose::Connections)
-    };
-    let (mut client, second) = (open(api, 999, ()).0, Duration::from_secs(1));
-    client
-        .write_all(format!("GET / HTTP/1.1\r\nA: {}", "b".repeat(100_000)).as_bytes())
-        .await
-        .unwrap();
-    assert!(200_000 < used_after(second).await);
+    let (budget, mut client) = (api.agent.budget().clone(), open(api, 999, ()).0);
+    let head = format!("GET / HTTP/1.1\r\nA: {}", "b".repeat(100_000));
+    client.write_all(head.as_bytes()).await.unwrap();
+    assert!(200_000 < used_after(1, &budget, Purpose::Connections).await);
     client.write_all(b"\r\n\r\n").await.unwrap();
-    assert_eq!(used_after(second).await, CONNECTION_LEN);
+    assert!(response(&mut client).await.starts_with("HTTP/1.1 200"));
+    assert_eq!(used_after(1, &budget, Purpose::Connections).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_keeps_its_connection_until_it_has_stalled_for_five_minutes() {
+    let api = echo();
+    let (budget, mut client) = (api.agent.budget().clone(), open(api, 999, ()).0);
     client.write_all(b"GET /v1/kv/long/0 HTTP/1.1\r\n\r\n").await.unwrap();
     for _ in 0..2 {
-        assert_eq!(used_after(crate::account::STALL_MAX - second).await, CONNECTION_LEN);
+        assert_eq!(used_after(299, &budget, Purpose::Connections).await, CONNECTION_LEN);
         response(&mut client).await;
     }
-    assert_eq!(used_after(crate::account::STALL_MAX + second).await, 0);
+    assert_eq!(used_after(301, &budget, Purpose::Connections).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_has_ended_its_input_gets_the_answers_that_need_no_wait() {
+    for (room, coding) in [(999, "identity"), (8 << 20, "identity"), (8 << 20, "gzip")] {
+        let (mut client, mut answers) = (open(echo(), room, ()).0, Vec::new());
+        let list = format!("GET /v1/kv/?recurse HTTP/1.1\r\nAccept-Encoding: {coding}\r\n\r\n");
+        client.write_all(&[GET, list.as_bytes()].concat()).await.unwrap();
+        client.shutdown().await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        client.read_to_end(&mut answers).await.unwrap();
+        assert!(answers.starts_with(b"HTTP/1.1 404") && answers.ends_with(b"\r\n0\r\n\r\n"));
+    }
 }

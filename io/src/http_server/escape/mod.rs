@@ -1,0 +1,46 @@
+//! Escapes the characters that clients such as `curl` leave in a target: `?filter=Node=="n1"`. Consul accepts these
+//! requests, but hyper refuses them.
+//!
+//! An escaper only finds the targets among the bytes of a connection. hyper parses the requests.
+
+mod http1;
+mod http2;
+
+use std::borrow::Cow;
+
+use percent_encoding::percent_encode_byte;
+
+pub(super) use self::http1::Http1Escaper;
+pub(super) use self::http2::Http2Escaper;
+
+/// The position in the requests of a connection.
+pub(super) trait Escaper: Default + Unpin {
+    /// Takes the next bytes of the client, and returns those for hyper. They are borrowed if they are the same.
+    fn escape<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]>;
+
+    fn head(&self) -> NextHead;
+}
+
+/// The head of a request while it arrives.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NextHead {
+    /// How many heads were complete before.
+    pub(super) number: u64,
+    /// Zero until it begins.
+    pub(super) len: usize,
+}
+
+impl NextHead {
+    const fn complete(&mut self) {
+        *self = Self { number: self.number + 1, len: 0 };
+    }
+}
+
+/// Escapes the bytes that are invalid in a target (RFC 3986, section 2), if there are any.
+fn escaped(target: &[u8]) -> Option<Vec<u8>> {
+    let is_raw = |it: u8| matches!(it, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..);
+    let parts = target
+        .chunks(1)
+        .map(|it| if is_raw(it[0]) { percent_encode_byte(it[0]).as_bytes() } else { it });
+    target.iter().any(|it| is_raw(*it)).then(|| parts.flatten().copied().collect())
+}

@@ -66,9 +66,9 @@ pub fn select(only: Option<&str>) -> Vec<Bug> {
     let is_planted = |bug: &Bug| bug.status() == BugStatus::Planted;
     // Simulated logs are lists, so bugs of the log format (`W`) have no effect. Bugs of gossip
     // (`G`) break no invariant of these clusters. Some bugs of datacenters (`D`) are visible only
-    // to the tests of `tribune-core`.
+    // to the tests of `tribune-core`. Only level B has a memory budget (`O`).
     let is_visible = |bug: &Bug| match bug.id().as_bytes()[0] {
-        b'W' | b'G' => false,
+        b'W' | b'G' | b'O' => false,
         b'D' => !scenarios(*bug).is_empty(),
         // Simulated connections have no TLS sessions.
         _ => *bug != Bug::A15,
@@ -110,6 +110,10 @@ pub fn search(bug: Bug, budget: Duration) -> Score {
 }
 
 /// Runs one seed with `bug` planted, in the simulation that suits the bug.
+///
+/// # Panics
+///
+/// If a plan of level A also fails without the bug.
 pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
@@ -130,6 +134,8 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     let plan = Plan::in_mode(mode, seed, None, None);
     let violation =
         with_planted(bug, || may_show(bug, &plan).then(|| world::run(&plan, false))?.violation)?;
+    let own = world::run(&plan, false).violation.map(|it| it.id);
+    assert_eq!(own, None, "seed {seed} ({place}) fails without the bug {}", bug.id());
     Some(Found { place, by: violation.id, seed: Some(seed) })
 }
 

@@ -39,6 +39,16 @@ pub async fn call(
     tokio::time::timeout(wait_max, exchange(host, method, path, body.into())).await?
 }
 
+/// Repeats a request until it succeeds, and returns the body of its response.
+pub(super) async fn until_done(host: &str, method: &str, path: &str, body: &str) -> String {
+    loop {
+        match call(host, method, path, body.to_owned(), Duration::from_secs(8)).await {
+            Ok(it) if it.status == 200 => return String::from_utf8_lossy(&it.body).into_owned(),
+            Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(500)).await,
+        }
+    }
+}
+
 async fn exchange(host: &str, method: &str, path: &str, body: Bytes) -> io::Result<Answer> {
     let stream = TcpStream::connect((host, super::host::HTTP_PORT)).await?;
     let (mut sender, connection) =

@@ -26,6 +26,7 @@ use tribune_io::http::{self, Api};
 use tribune_io::join::stay_joined;
 use tribune_io::limit::Connections;
 use tribune_io::net::Net as _;
+use tribune_io::protection::Protection;
 use tribune_io::raft_log;
 use tribune_io::rpc::{Limits, Preamble, Rpc};
 use tribune_state::Store;
@@ -134,7 +135,16 @@ impl Host {
     }
 
     /// Like [`run`](Self::run), with these settings for access control.
-    pub(super) async fn run_with(mut self, acl: acl::Settings) -> turmoil::Result {
+    pub(super) async fn run_with(self, acl: acl::Settings) -> turmoil::Result {
+        self.run_with_budget(acl, usize::MAX).await
+    }
+
+    /// The same with a memory budget of so many bytes.
+    pub(super) async fn run_with_budget(
+        mut self,
+        acl: acl::Settings,
+        budget: usize,
+    ) -> turmoil::Result {
         self.net = self.net.at(turmoil::lookup(self.name.as_str()));
         let (events, wal_events) = mpsc::unbounded_channel();
         let (wal, storage, found) = self.disk.start(events);
@@ -154,7 +164,7 @@ impl Host {
             wan = Some((self.net.bind(any_address(WAN_PORT)).await?, Guard::default()));
         }
         let parts = Parts {
-            protection: Arc::default(),
+            protection: Protection::default().with_memory(budget).into(),
             wal,
             wal_events,
             storage,

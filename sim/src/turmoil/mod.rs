@@ -3,8 +3,8 @@
 //! check their responses.
 //!
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
-//! servers with client agents, [`outage`] a client agent without them, [`xds`] a gRPC program at a client agent, and
-//! [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
+//! servers with client agents, [`outage`] a client agent without them, [`xds`] a gRPC program at a client agent,
+//! [`overload`] small memory budgets, and [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
 //! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
 //! [`scenarios`] lists all scenarios by name.
 
@@ -19,6 +19,7 @@ pub mod host;
 pub mod net;
 pub mod oracle;
 pub mod outage;
+pub mod overload;
 pub mod scenario;
 pub mod scenarios;
 pub mod tap;

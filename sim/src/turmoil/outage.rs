@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
+use super::client::until_done;
 use super::fault::{LATENCY_MAX, name};
 use super::host::{Host, access};
 use super::scenario::{Outcome, network};
@@ -70,6 +71,7 @@ pub fn run(seed: u64) -> Outcome {
     } else {
         world.play(register(MACHINES[0], "db", 2_001));
     }
+    world.play(look_up_and_delete_a_query());
     let mut outages = [
         Outage::Crash(SERVERS - 1),
         Outage::Crash(SERVERS),
@@ -189,6 +191,10 @@ impl World<'_> {
         self.hosts[..cut].iter().for_each(|it| self.sim.partition(AGENT, it.name.as_str()));
         let length = Duration::from_secs(15) + rng.up_to(Duration::from_secs(30));
         self.check(outage, ports, length, Rng::new(rng.draw()));
+        for lookup in DELETED {
+            let got = self.play(ask(lookup)).unwrap_or_default();
+            assert!(got.is_empty(), "VW-7: {lookup} is gone, but gets {got:?} in {outage:?}");
+        }
 
         self.trace.note(self.sim.elapsed(), "all", format_args!("over"));
         self.hosts[..crashed].iter().for_each(|it| self.sim.bounce(it.name.as_str()));
@@ -243,16 +249,25 @@ async fn ask_for_unknown_names() {
     }
 }
 
+async fn look_up_and_delete_a_query() {
+    let wait_until = async |exists: bool| {
+        for lookup in DELETED {
+            while ask(lookup).await.is_some_and(|it| !it.is_empty()) != exists {
+                sleep(Duration::from_millis(500)).await;
+            }
+        }
+    };
+    let query = r#"{"Name":"gone","Service":{"Service":"web"}}"#;
+    let created = until_done(AGENT, "POST", "/v1/query", query).await;
+    wait_until(true).await;
+    let id = created.split('"').nth(3).unwrap_or_default();
+    until_done(AGENT, "DELETE", &format!("/v1/query/{id}"), "").await;
+    wait_until(false).await;
+}
+
 async fn register(machine: &str, service: &str, port: u16) {
     let body = format!(r#"{{"Name":"{service}","Port":{port}}}"#);
     until_done(machine, "PUT", "/v1/agent/service/register", &body).await;
-}
-
-async fn until_done(host: &str, method: &str, path: &str, body: &str) {
-    let call = || client::call(host, method, path, body.to_owned(), WAIT_MAX);
-    while !call().await.is_ok_and(|it| it.status == 200) {
-        sleep(Duration::from_millis(500)).await;
-    }
 }
 
 /// Each lookup with the number of its service. Views answer the first four, and the others get their last answers.
@@ -265,6 +280,9 @@ const LOOKUPS: [(&str, usize); 7] = [
     ("/v1/query/q/execute?cached", 0),
     ("/v1/health/service/db?cached&near=a1", 1),
 ];
+
+/// The lookups of a prepared query that was deleted before the outages.
+const DELETED: [&str; 2] = ["gone.query.consul", "/v1/query/gone/execute?cached"];
 
 const SERVERS: usize = 3;
 const MACHINES: [&str; 2] = ["a1", "a2"];

@@ -8,7 +8,7 @@ use tribune_base::time::Duration;
 use super::cluster::{SCENARIOS, Scenario};
 use super::tap::Tap;
 use super::wan::{Progress, Run, Size, WAN_SCENARIOS, WanScenario};
-use super::{datacenter, outage, scenario, xds};
+use super::{datacenter, outage, overload, scenario, xds};
 use crate::swarm::each_seed;
 
 /// The result of a run of any scenario.
@@ -32,6 +32,7 @@ pub fn all() -> Vec<(&'static str, String)> {
         ("crash", "a server loses power repeatedly".to_owned()),
         (DATACENTER, "three servers and five client agents: crashes, failed checks".to_owned()),
         (OUTAGE, "a client agent loses its servers, and answers what it knew".to_owned()),
+        (OVERLOAD, "large requests and stalled clients exhaust small memory budgets".to_owned()),
         (XDS, "a gRPC program follows services at a client agent through faults".to_owned()),
     ];
     let clusters = SCENARIOS.iter().map(|it| {
@@ -70,6 +71,7 @@ pub fn run(
         Some(scenario) => scenario.run(seed),
         None if name == DATACENTER => datacenter::run(seed),
         None if name == OUTAGE => outage::run(seed),
+        None if name == OVERLOAD => overload::run(seed),
         None if name == XDS => xds::run(seed),
         None => scenario::crash_restart(seed),
     });
@@ -152,6 +154,9 @@ const DATACENTER: &str = "datacenter";
 
 /// The name of the scenario with a client agent without servers.
 const OUTAGE: &str = "outage";
+
+/// The name of the scenario with small memory budgets.
+const OVERLOAD: &str = "overload";
 
 /// The name of the scenario with a client of xDS.
 const XDS: &str = "xds";

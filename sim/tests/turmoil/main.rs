@@ -11,6 +11,7 @@ mod cluster;
 mod crash;
 mod datacenter;
 mod outage;
+mod overload;
 mod wan;
 mod xds;
 
@@ -28,5 +29,20 @@ fn for_each_seed(count: u64, run: impl Fn(u64)) {
         // Setting this variable repeats a failed run.
         eprintln!("SIM_SEED={seed}");
         run(seed);
+    }
+}
+
+/// Checks that each bug breaks its invariant in one of the first seeds.
+#[cfg(feature = "planted-bugs")]
+fn assert_caught(run: fn(u64) -> Outcome, bugs: &[(tribune_base::bug::Bug, &str)]) {
+    for (bug, id) in bugs {
+        let breaks = |seed| {
+            let panicked = std::panic::catch_unwind(|| run(seed)).err();
+            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
+        };
+        assert!(
+            tribune_base::bug::with(*bug, || (0..20).any(breaks)),
+            "{bug:?} does not break {id}"
+        );
     }
 }

@@ -20,15 +20,17 @@ fn equal_seeds_give_equal_runs() {
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn the_planted_bugs_that_lose_known_names_are_caught() {
-    use tribune_base::bug::{self, Bug};
+    use tribune_base::bug::Bug;
 
-    for (bug, id) in
-        [(Bug::V11, "VW-5"), (Bug::V12, "VW-6"), (Bug::V13, "VW-5"), (Bug::V14, "VW-5")]
-    {
-        let breaks = |seed| {
-            let panicked = std::panic::catch_unwind(|| outage::run(seed)).err();
-            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
-        };
-        assert!(bug::with(bug, || (0..20).any(breaks)), "{bug:?} does not break {id}");
-    }
+    crate::assert_caught(
+        outage::run,
+        &[
+            (Bug::V11, "VW-5"),
+            (Bug::V12, "VW-6"),
+            (Bug::V13, "VW-5"),
+            (Bug::V14, "VW-5"),
+            (Bug::V15, "VW-5"),
+            (Bug::V16, "VW-7"),
+        ],
+    );
 }

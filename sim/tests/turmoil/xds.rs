@@ -20,13 +20,7 @@ fn equal_seeds_give_equal_runs() {
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn the_planted_bugs_that_keep_old_endpoints_are_caught() {
-    use tribune_base::bug::{self, Bug};
+    use tribune_base::bug::Bug;
 
-    for (bug, id) in [(Bug::P01, "XD-2"), (Bug::P03, "XD-4")] {
-        let breaks = |seed| {
-            let panicked = std::panic::catch_unwind(|| xds::run(seed)).err();
-            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
-        };
-        assert!(bug::with(bug, || (0..20).any(breaks)), "{bug:?} does not break {id}");
-    }
+    crate::assert_caught(xds::run, &[(Bug::P01, "XD-2"), (Bug::P03, "XD-4")]);
 }

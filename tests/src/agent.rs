@@ -181,6 +181,11 @@ impl Agent {
         self.https = Some(ports);
     }
 
+    /// The URL of that port.
+    pub fn https_url(&self) -> Option<String> {
+        Some(format!("https://127.0.0.1:{}", self.https.as_ref()?.list()[0]))
+    }
+
     /// Sets the hard limit of open files for the next start to `max`, and the soft limit to a quarter of
     /// it.
     pub fn limit_open_files(&mut self, max: u32) {
@@ -396,8 +401,8 @@ impl Agent {
         let address = format!("http://{}", self.http);
         let mut command = clean_command(binary());
         command.args(arguments).env("CONSUL_HTTP_ADDR", address);
-        if let Some(ports) = &self.https {
-            command.env("CONSUL_HTTP_ADDR", format!("https://127.0.0.1:{}", ports.list()[0]));
+        if let Some(url) = self.https_url() {
+            command.env("CONSUL_HTTP_ADDR", url);
             command.env("CONSUL_CACERT", self.data().join("tls/ca.pem"));
         }
         command.envs(self.token.iter().map(|it| ("CONSUL_HTTP_TOKEN", it)));

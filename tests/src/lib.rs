@@ -14,6 +14,7 @@ pub mod delivery;
 pub mod dns;
 pub mod docker;
 pub mod files;
+pub mod http2;
 pub mod network;
 pub mod ports;
 pub mod secure;

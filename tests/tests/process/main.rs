@@ -27,6 +27,7 @@ mod frozen;
 mod functions;
 mod harness;
 mod healing;
+mod http2;
 mod http_edge;
 mod identity;
 mod images;

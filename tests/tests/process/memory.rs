@@ -1,12 +1,12 @@
 //! Many requests at once, in a secure datacenter with little memory.
 //!
 //! `TRIBUNE_FLOOD_SECONDS` makes the flood longer and fills the whole quota, which needs an optimised `TRIBUNE_BINARY`.
-//! `TRIBUNE_FLOOD_SEED` chooses other requests.
+//! `TRIBUNE_FLOOD_SEED` chooses other requests. `TRIBUNE_FLOOD_HTTP2` is the percentage of clients with HTTP/2.
 
 #![allow(clippy::print_stderr)] // A long run reports its figures.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use tribune_base::rng::Rng;
 use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question};
+use tribune_tests::http2::Http2;
 
 /// The method, the target and the body of a request.
 type Request = (String, String, Vec<u8>);
@@ -141,9 +142,24 @@ fn send(
     Ok((String::from_utf8_lossy(&head).into_owned(), stream))
 }
 
+/// Sends a request over `http2`, or else over HTTP/1. Returns the status, whether it has `Retry-After`, and the body.
+fn send_over(
+    http2: Option<&Http2>,
+    agent: (SocketAddr, &str),
+    request: &Request,
+) -> io::Result<(String, bool, Box<dyn Read>)> {
+    let Some(http2) = http2 else {
+        let (head, body) = send(agent, request)?;
+        return Ok((head[9..12].to_owned(), head.contains("Retry-After: "), Box::new(body)));
+    };
+    let (head, body) = http2.send(&request.0, &request.1, agent.1, &request.2)?.into_parts();
+    Ok((head.status.as_str().to_owned(), head.headers.contains_key("retry-after"), Box::new(body)))
+}
+
 /// Sends requests until the flood `is_over`, and does not read every third answer. Returns the statuses, and
 /// the causes of 500.
 fn flood(
+    http2: Option<&Http2>,
     agent: (SocketAddr, &str),
     [large, all]: [&[Request]; 2],
     mut rng: Rng,
@@ -154,15 +170,14 @@ fn flood(
         let requests = if rng.chance(1, 3) { all } else { large };
         let (method, target, body) = requests[rng.below(requests.len() as u64) as usize].clone();
         let request = (method, target.replace("NUMBER", &rng.below(100).to_string()), body);
-        let Ok((head, mut stream)) = send(agent, &request) else {
+        let Ok((mut status, has_retry, mut stream)) = send_over(http2, agent, &request) else {
             statuses.push("none".to_owned());
             continue;
         };
-        assert!(&head[9..12] != "503" || head.contains("Retry-After: "), "{}: {head}", request.1);
-        let mut status = head[9..12].to_owned();
+        assert!(status != "503" || has_retry, "{} has no Retry-After", request.1);
         if status == "500" {
             status.push(' ');
-            _ = (&stream).take(32).read_to_string(&mut status);
+            _ = (&mut stream).take(32).read_to_string(&mut status);
         }
         statuses.push(status);
         if rng.chance(1, 3) {
@@ -280,12 +295,15 @@ fn check_flood(mut all: Datacenter) {
 
     // A follower cannot let a restore wait.
     let flooded = [agents[0], agents[1], &servers[(leader + 1) % 3], agents[1]].map(|it| it.http);
+    let shared: Vec<_> = flooded.repeat(5).into_iter().map(Http2::new).collect();
+    let with_http2 = clients * variable("TRIBUNE_FLOOD_HTTP2").unwrap_or(50) / 100;
 
     let slowest = thread::scope(|scope| {
         let start = |n: u64| {
             let (agent, requests, is_over) =
                 ((flooded[n as usize % 4], &*token), [&*large, &*routes], &is_over);
-            scope.spawn(move || flood(agent, requests, Rng::new(seed << 16 | n), is_over))
+            let http2 = (n < with_http2).then(|| &shared[n as usize % shared.len()]);
+            scope.spawn(move || flood(http2, agent, requests, Rng::new(seed << 16 | n), is_over))
         };
         let floods: Vec<_> = (0..clients).map(start).collect();
         let operator = scope.spawn(|| {
@@ -319,7 +337,7 @@ fn check_flood(mut all: Datacenter) {
     assert_eq!(term(&all.servers[leader]), first_term, "there was an election");
     all.wait_for_voters(4);
     for agent in [&all.servers[leader], &all.client] {
-        eventually("the account is free again", || {
+        eventually("the budget is free again", || {
             ["bodies", "queries", "restore"].map(|it| used_mib(agent, it)) == [0; 3]
         });
     }
@@ -424,7 +442,7 @@ fn short_bodies_and_long_targets_count_while_they_wait_for_frozen_servers() {
             streams.iter().for_each(|mut it| it.write_all(request.as_bytes()).unwrap());
             3 <= used_mib(client, "bodies")
         });
-        eventually("the account is free again", || used_mib(client, "bodies") == 0);
+        eventually("the budget is free again", || used_mib(client, "bodies") == 0);
     }
 }
 
@@ -557,7 +575,7 @@ fn a_restore_that_fits_the_quota_ends_no_server() {
     let statuses = thread::scope(|scope| {
         for n in 0..12 {
             let (agent, lists) = (([leader.http, all.client.http][n % 2], &**token), &lists[..]);
-            scope.spawn(move || flood(agent, [lists; 2], Rng::new(n as u64), is_over));
+            scope.spawn(move || flood(None, agent, [lists; 2], Rng::new(n as u64), is_over));
         }
         let restore = |it: usize| leader.caller().call("PUT", "/v1/snapshot", &backups[it]);
         let statuses = [0, 1, 2, 0, 3, 1].map(|it| restore(it).map(|it| it.status).ok());

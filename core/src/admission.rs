@@ -3,9 +3,10 @@
 //! * [`Budget`] grants reservations of memory, queues the requests that do not fit, and drops slow clients.
 //! * [`Allowance`] finds out how much memory the answer to one request needs.
 //! * [`FairQueue`] keeps the reads that [`Costs`] has found costly from taking all threads.
+//! * [`RateCounters`] limit the requests per second.
 //! * [`HeldLists`] and [`SpareRequests`] limit two kinds of requests by their number.
 //!
-//! All threads of the shell use these machines, each behind a lock. So a request is admitted without the thread of the
+//! All threads of the shell share these machines. So a request is admitted without the thread of the
 //! [`Agent`](crate::Agent).
 
 mod allowance;
@@ -14,6 +15,7 @@ mod claim;
 mod costs;
 mod fair_queue;
 mod held_lists;
+mod rate;
 mod slow_clients;
 mod spare;
 
@@ -23,6 +25,7 @@ pub use self::claim::{Claim, can_wait};
 pub use self::costs::{CostKey, Costs, SLOW_READ};
 pub use self::fair_queue::FairQueue;
 pub use self::held_lists::HeldLists;
+pub use self::rate::{Limit, Origin, Rate, RateCounters, Rates, network};
 pub use self::slow_clients::{BODY_TIMEOUT, CHECK_INTERVAL, Mark, Reader, Upload};
 pub use self::spare::{SPARE_MAX, SpareRequests};
 

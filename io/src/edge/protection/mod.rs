@@ -5,16 +5,18 @@ mod audit;
 mod rate;
 mod sink;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use tribune_api::acl::AgentToken;
-use tribune_api::admission::{HttpAdmission, Sender};
+use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
-use tribune_base::id::{ServerId, Uuid};
+use tribune_base::id::Uuid;
 use tribune_core::Call;
-use tribune_core::admission::can_wait;
+pub(crate) use tribune_core::admission::Origin;
+pub use tribune_core::admission::{Limit, Rate, Rates};
+use tribune_core::admission::{can_wait, network};
 
 use crate::admission::MemoryBudget;
 use crate::handle::AgentHandle;
@@ -23,8 +25,8 @@ use crate::memory::Gauge;
 use crate::rpc::Protect;
 pub use audit::AuditLog;
 pub(crate) use audit::Operation;
-use rate::Source;
-pub use rate::{Limit, Rate, RateLimiter, Rates};
+use rate::CredentialCheck;
+pub use rate::RateLimiter;
 pub use sink::SinkConfig;
 
 /// The protection of one agent.
@@ -39,16 +41,6 @@ pub struct Protection {
     /// Counts the waiting requests of each address.
     parked: Connections,
     budget: MemoryBudget,
-}
-
-/// Where a request comes from.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Origin<'a> {
-    Client(SocketAddr, &'a Sender<'a>),
-    ClientAgent(ServerId),
-    OtherDatacenter,
-    /// A server of this datacenter or a form of the web interface, which has counted the request already.
-    Counted,
 }
 
 impl Protection {
@@ -89,7 +81,7 @@ impl Protection {
         call: &Call,
         remote: Option<IpAddr>,
     ) -> Result<Option<Admitted>, Error> {
-        let Some(network) = remote.filter(|_| can_wait(call)).and_then(rate::network) else {
+        let Some(network) = remote.filter(|_| can_wait(call)).and_then(network) else {
             return Ok(None);
         };
         self.parked.admit(network).map(Some).map_err(|_| Error::Limited {
@@ -117,16 +109,6 @@ impl Default for Protection {
     }
 }
 
-impl Origin<'_> {
-    fn source(self) -> Option<Source> {
-        match self {
-            Self::Client(address, _) => rate::network(address.ip()).map(Source::Network),
-            Self::ClientAgent(id) => Some(Source::Agent(id.0)),
-            Self::OtherDatacenter | Self::Counted => None,
-        }
-    }
-}
-
 /// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.
 pub(crate) async fn guard<A: AsRef<Response>>(
     agent: &AgentHandle,
@@ -135,21 +117,20 @@ pub(crate) async fn guard<A: AsRef<Response>>(
     execute: impl Future<Output = Result<A, Error>> + Unpin,
 ) -> Result<A, Error> {
     let Protection { rates, audit, .. } = agent.protection();
-    let admitted = rates
-        .admit_credential(agent, request, origin)
-        .and_then(|()| rates.admit(agent, request, origin));
+    let admitted = rates.admit(agent, request, origin);
     let mut operation = None;
     if audit.is_enabled() {
         let accessor = accessor(agent, request);
         operation = Some(Box::pin(Operation::start(audit, request, origin, accessor)).await?);
     }
-    let unfinished = if admitted.is_ok() { rates.begin(agent, request, origin) } else { None };
+    let network = origin.network().filter(|_| admitted.is_ok());
+    let mut credential = CredentialCheck { agent, request, network };
     let mut result = match admitted {
         Ok(()) => execute.await,
         Err(error) => Err(error),
     };
-    if let Some(unfinished) = unfinished {
-        rates.count_refusal(unfinished, request, &mut result);
+    if let Err(error) = credential.finish(Some(result.as_ref().map(A::as_ref))) {
+        result = Err(error);
     }
     if let Some(operation) = operation {
         match &result {

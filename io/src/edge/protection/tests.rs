@@ -1,6 +1,7 @@
 //! Tests of limits and of the audit log, without sockets.
 
 use std::future::{pending, ready};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use tribune_api::plan::Context;
 use tribune_base::secret::Secret;
 use tribune_core::{Step, View};
 
+use tribune_api::admission::Sender;
+use tribune_base::id::ServerId;
 use tribune_core::Answer;
 
 use super::*;

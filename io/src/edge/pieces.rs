@@ -136,10 +136,12 @@ impl Supplier {
                     send(list.agent.clone(), held::request(&list.request, &parameters)).await
                 }
             };
-            if response.status != 200 {
-                return Err(Error::Refused("The server has not sent the whole list".into()));
+            match response.status {
+                200 => response.mark_filtered_events(),
+                // The server has dropped the list, or has no room for its piece.
+                404 | 429 | 503 => return Err(Purpose::Answers.refusal()),
+                _ => return Err(Error::Refused("The server has not sent the whole list".into())),
             }
-            response.mark_filtered_events();
             Ok(Body { first: response.body, rest: response.next.map(|it| self.piece(it)) })
         })
     }

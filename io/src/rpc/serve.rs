@@ -383,7 +383,7 @@ impl Sending {
     fn add(&mut self, queued: Queued) {
         match queued {
             Queued::Response(id, it, reservation) => {
-                self.waiting.push(it.len(), (id, it, reservation))
+                self.waiting.push(it.len(), (id, it, reservation));
             }
             Queued::Flush(it) => self.flush = Some(it),
         }

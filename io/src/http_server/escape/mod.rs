@@ -42,5 +42,9 @@ fn escaped(target: &[u8]) -> Option<Vec<u8>> {
     let parts = target
         .chunks(1)
         .map(|it| if is_raw(it[0]) { percent_encode_byte(it[0]).as_bytes() } else { it });
-    target.iter().any(|it| is_raw(*it)).then(|| parts.flatten().copied().collect())
+    // Without an early exit, the compiler tests many bytes at once.
+    target
+        .iter()
+        .fold(false, |any, it| any | is_raw(*it))
+        .then(|| parts.flatten().copied().collect())
 }

@@ -209,7 +209,9 @@ impl Ledger {
                     || len <= cost(SHORT_LEN_MAX) && fits(in_transit.saturating_sub(self.max), 5)
             }
             (Answers | Bodies | Subscriptions, Rank::Large) => {
-                fits(total, 4) || in_transit + self.used(Restore) <= self.max / 8
+                // A body is returned only after its answer, so the first answer must not wait for bodies.
+                let bodies = if purpose == Answers { self.used(Bodies) } else { 0 };
+                fits(total, 4) || in_transit - bodies + self.used(Restore) <= self.max / 8
             }
         }
     }
@@ -346,6 +348,7 @@ mod tests {
         assert!(!admits(&[(Answers, 30), (Queries, 30)], 5));
         assert!(admits(&[(Bodies, 8), (Connections, 90)], 120));
         assert!(!admits(&[(Restore, 9)], 120));
+        assert!(admits(&[(Bodies, 64)], 9) && !admits(&[(Bodies, 64), (Answers, 9)], 1));
     }
 
     #[test]

@@ -176,9 +176,17 @@ impl Budget {
         fits
     }
 
-    fn fits(&self, Claim { purpose, rank, len }: Claim, can_allocate: CanAllocate) -> bool {
+    fn fits(
+        &self,
+        Claim { purpose, rank, len, own_len }: Claim,
+        can_allocate: CanAllocate,
+    ) -> bool {
+        // A large request may exceed the budget if it is nearly alone, and its own body does not count against that.
+        let (mut others, own_len) =
+            (self.ledger.clone(), own_len.min(self.ledger.used(Purpose::Bodies)));
+        others.resize(Purpose::Bodies, own_len, 0);
         let is_small = rank == Rank::Urgent && len < HEADROOM / 2;
-        self.ledger.admits(purpose, rank, len)
+        others.admits(purpose, rank, len.saturating_add(own_len))
             && (is_small || can_allocate(&[len, HEADROOM, HEADROOM]))
     }
 

@@ -15,26 +15,33 @@ pub struct Claim {
     pub rank: Rank,
     /// In bytes.
     pub len: usize,
+    /// What the request has reserved for its body. It cannot wait for that to be returned.
+    pub(super) own_len: usize,
 }
 
 impl Claim {
     /// A restore has its memory already. With this claim it waits for the answers in progress, and is never refused.
     pub const RESTORE: Self = Self::urgent(Purpose::Restore, 0);
 
+    /// The claim of a request that has reserved nothing else.
+    pub const fn new(purpose: Purpose, rank: Rank, len: usize) -> Self {
+        Self { purpose, rank, len, own_len: 0 }
+    }
+
     /// A claim that passes the large ones.
     pub const fn urgent(purpose: Purpose, len: usize) -> Self {
-        Self { purpose, rank: Rank::Urgent, len }
+        Self::new(purpose, Rank::Urgent, len)
     }
 
     /// A claim for an answer.
     pub const fn answer(rank: Rank, len: usize) -> Self {
-        Self { purpose: Purpose::Answers, rank, len }
+        Self::new(Purpose::Answers, rank, len)
     }
 
     /// The claim for a body of `len` bytes, unless its connection covers that.
     pub fn of_body(path: &str, len: usize) -> Option<Self> {
         let cost = memory::cost_of_body(path, len)?;
-        Some(Self { purpose: Purpose::Bodies, rank: Rank::of("", len), len: cost })
+        Some(Self::new(Purpose::Bodies, Rank::of("", len), cost))
     }
 
     /// The same for a request that another agent has admitted and forwarded.
@@ -44,11 +51,9 @@ impl Claim {
 
     /// The claim for the structures that a request is parsed into, if they matter.
     pub fn of_parsing(request: &Request<'_>) -> Option<Self> {
-        memory::cost_of_parsing(request).map(|(rank, len)| Self {
-            purpose: Purpose::Bodies,
-            rank,
-            len,
-        })
+        let (rank, len) = memory::cost_of_parsing(request)?;
+        let own_len = memory::cost_of_body(request.path, request.body.len()).unwrap_or(0);
+        Some(Self { own_len, ..Self::new(Purpose::Bodies, rank, len) })
     }
 
     /// The claim for a call that [can wait](can_wait).

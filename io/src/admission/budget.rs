@@ -133,8 +133,9 @@ impl MemoryBudget {
 
     /// Grants a claim, or refuses it at once.
     pub(crate) fn try_reserve(&self, claim: Claim) -> Result<Reservation, Error> {
-        let mut reservation = self.granted(claim.purpose, 0);
-        reservation.grow_to(claim.rank, claim.len).map(|()| reservation)
+        let now = self.now();
+        self.step(|it| it.machine.try_reserve(now, claim, 0, can_allocate))?;
+        Ok(self.granted(claim.purpose, claim.len))
     }
 
     /// See [`Budget::reserve_stream`]. Also returns whether the stream is spare.
@@ -293,7 +294,7 @@ impl Reservation {
     /// Grows the reservation to `len` bytes, or refuses its request.
     pub(crate) fn grow_to(&mut self, rank: Rank, len: usize) -> Result<(), Error> {
         if self.len < len {
-            let (now, claim) = (self.budget.now(), Claim { purpose: self.purpose, rank, len });
+            let (now, claim) = (self.budget.now(), Claim::new(self.purpose, rank, len));
             self.budget.step(|it| it.machine.try_reserve(now, claim, self.len, can_allocate))?;
             self.len = len;
         }

@@ -107,7 +107,7 @@ pub struct Rpc(Arc<Shared>);
 
 /// What connections to other agents share with those of clients.
 pub(crate) trait Protect: std::fmt::Debug + Send + Sync {
-    /// The budget of memory.
+    /// The memory budget.
     fn shared_budget(&self) -> MemoryBudget;
 
     /// Records a refused connection in the audit log.
@@ -189,7 +189,7 @@ impl Rpc {
         _ = self.0.protection.set(protection);
     }
 
-    /// The budget of memory of that protection.
+    /// The memory budget of that protection.
     fn budget(&self) -> MemoryBudget {
         self.0.protection.get().map(|it| it.shared_budget()).unwrap_or_default()
     }

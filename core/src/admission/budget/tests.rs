@@ -89,3 +89,15 @@ fn responses_cause_backpressure_until_they_are_held_or_dropped() {
     budget.release(BufferId(1));
     assert!(!budget.needs_backpressure());
 }
+
+#[test]
+fn parsing_does_not_wait_for_its_own_body() {
+    let granted = [0, 2 * MIB].map(|own_len| {
+        let mut budget = with_answers(0);
+        budget.resize(Purpose::Bodies, 0, 2 * MIB);
+        budget
+            .try_reserve(NOW, Claim { own_len, purpose: Purpose::Bodies, ..large(7) }, 0, HEAP)
+            .is_ok()
+    });
+    assert_eq!(granted, [false, true]);
+}

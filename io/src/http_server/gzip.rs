@@ -30,9 +30,15 @@ struct Block {
     deflated: OnceLock<Bytes>,
 }
 
-/// The checksum and the length of the plain bytes so far.
+/// How far one body has come.
 #[derive(Default)]
-struct Trailer(Hasher, u32);
+struct Progress {
+    /// The checksum and the length of the plain bytes.
+    crc: Hasher,
+    len: u32,
+    /// How many further blocks are only stored, because the last compressed one has hardly shrunk.
+    stored: u8,
+}
 
 impl Gzip {
     pub(crate) fn new(budget: MemoryBudget) -> Arc<Self> {
@@ -41,17 +47,24 @@ impl Gzip {
 
     pub(crate) fn compress(self: &Arc<Self>, body: Body) -> Body {
         let this = Arc::clone(self);
-        let rest = async { Ok(this.next_block(body, Trailer::default())) };
+        let rest = async { Ok(this.next_block(body, Progress::default())) };
         Body { first: HEADER.into(), rest: Some(Box::pin(rest)) }
     }
 
-    fn next_block(self: Arc<Self>, mut body: Body, mut trailer: Trailer) -> Body {
+    fn next_block(self: Arc<Self>, mut body: Body, mut progress: Progress) -> Body {
         let (plain, mut hasher) = (body.take(BLOCK_LEN), Hasher::new());
         hasher.update(&plain);
-        trailer.0.combine(&hasher);
-        trailer.1 = trailer.1.wrapping_add(plain.len() as u32);
-        let mut first =
-            if plain.is_empty() { plain } else { self.deflated(&plain, hasher.finalize()) };
+        progress.crc.combine(&hasher);
+        progress.len = progress.len.wrapping_add(plain.len() as u32);
+        let mut first = if plain.is_empty() || progress.stored != 0 {
+            progress.stored = progress.stored.saturating_sub(1);
+            store(&plain)
+        } else {
+            let deflated = self.deflated(&plain, hasher.finalize());
+            let is_futile = plain.len() / 3 * 2 < deflated.len() && SAMPLE_LEN_MIN <= plain.len();
+            progress.stored = if is_futile { STORED_BLOCKS } else { 0 };
+            deflated
+        };
         self.budget.hold(&mut first, None);
         let rest = async move {
             if !body.first.is_empty() {
@@ -59,10 +72,10 @@ impl Gzip {
             } else if let Some(rest) = body.rest {
                 body = rest.await?;
             } else {
-                let [crc, len] = [trailer.0.finalize(), trailer.1].map(u32::to_le_bytes);
+                let [crc, len] = [progress.crc.finalize(), progress.len].map(u32::to_le_bytes);
                 return Ok(Bytes::from([LAST_BLOCK, &crc, &len].concat()).into());
             }
-            Ok(self.next_block(body, trailer))
+            Ok(self.next_block(body, progress))
         };
         Body { first, rest: Some(Box::pin(rest)) }
     }
@@ -98,6 +111,17 @@ fn deflate(plain: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&deflated.expect("a vector takes all bytes"))
 }
 
+/// Blocks without compression (RFC 1951, section 3.2.4).
+fn store(plain: &[u8]) -> Bytes {
+    let mut blocks = Vec::with_capacity(plain.len() + 16);
+    for part in plain.chunks(u16::MAX.into()) {
+        let [low, high] = (part.len() as u16).to_le_bytes();
+        blocks.extend([0, low, high, !low, !high]);
+        blocks.extend_from_slice(part);
+    }
+    blocks.into()
+}
+
 /// Whether a value of `Accept-Encoding` lists `gzip` with a weight above zero.
 pub(crate) fn accepts_gzip(codings: &str) -> bool {
     codings.split(',').any(|coding| {
@@ -114,6 +138,10 @@ const LAST_BLOCK: &[u8] = &[3, 0];
 
 /// Compressing so many bytes takes about a millisecond.
 const BLOCK_LEN: usize = 128 << 10;
+
+/// Random values take the most time to compress, and gain the least. So they are only sampled.
+const STORED_BLOCKS: u8 = 15;
+const SAMPLE_LEN_MIN: usize = 16 << 10;
 
 /// The plain bytes of all blocks in the cache.
 const CACHE_LEN_MAX: usize = 8 << 20;
@@ -134,6 +162,20 @@ async fn a_body_in_any_pieces_is_one_stream_and_its_clients_share_the_blocks() {
     }
     let [first, equal, colliding] = [b"abc", b"abc", b"xyz"].map(|it| gzip.deflated(it, 7));
     assert_eq!((equal.as_ptr(), colliding), (first.as_ptr(), deflate(b"xyz")));
+}
+
+#[tokio::test]
+async fn random_bytes_are_only_sampled_until_text_follows() {
+    use http_body_util::BodyExt as _;
+
+    let (gzip, mut rng) = (Gzip::new(MemoryBudget::default()), tribune_base::rng::Rng::new(1));
+    let mut plain = Vec::from_iter((0..BLOCK_LEN).flat_map(|_| rng.draw().to_le_bytes()));
+    plain.resize(20 * BLOCK_LEN, b'x');
+    let sent = gzip.compress(Bytes::from(plain.clone()).into()).collect().await.unwrap().to_bytes();
+    let mut decoded = Vec::new();
+    std::io::copy(&mut flate2::read::GzDecoder::new(&*sent), &mut decoded).unwrap();
+    assert!(decoded == plain);
+    assert_eq!((lock(&gzip.blocks).len(), sent.len() / BLOCK_LEN), (2, 16));
 }
 
 #[test]

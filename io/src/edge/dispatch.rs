@@ -1,5 +1,6 @@
 //! Executes the requests of this agent's own clients, also those that the web interface and xDS make for them.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
@@ -68,7 +69,16 @@ fn admit<'a>(step: Step, request: &Request<'_>, api: &'a Api) -> Execution<'a> {
         }
         Step::Submit(Call::Agent(AgentCall::Log(call), _)) if let Some(log) = &api.log => {
             return Execution::of(async move {
-                let (lines, last) = log.read(&call).await;
+                let mut reading = pin!(log.read(&call));
+                let (lines, last) = tokio::select! {
+                    biased;
+                    read = &mut reading => read,
+                    // The token may end during a wait. So the next request gets these lines, if it is authorized.
+                    () = async {} => {
+                        let (_, last) = reading.await;
+                        (String::new(), call.after.unwrap_or(last))
+                    }
+                };
                 Ok(call.response(lines, last).into())
             });
         }

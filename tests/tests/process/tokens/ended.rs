@@ -1,11 +1,13 @@
 //! What agents do after a token has expired, was deleted or has lost permissions.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question};
+use tribune_tests::http2::Http2;
 use tribune_tests::web::Web;
 
 use super::{REPLICATION, SERVICES, Token, expect_no_refusal, in_dns};
@@ -155,4 +157,19 @@ fn a_replica_keeps_the_keys_that_its_token_may_no_longer_read_and_says_so() {
     token.delete(client);
     assert!(finding(&secondary, "kv_replication_failed").contains("ACL not found"));
     assert!(has_key(&secondary));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_monitor_gets_no_line_after_its_token_has_ended() {
+    let all = start();
+    let server = &all.servers[all.leader()];
+    let token = Token::new(server, r#"agent_prefix "" { policy = "read" }"#);
+    let monitor = Http2::new(server.http).send("GET", "/v1/agent/monitor", &token.secret, b"");
+    let mut lines = BufReader::new(monitor.unwrap().into_body()).lines().map_while(Result::ok);
+    server.run(&["reload"]);
+    assert!(lines.any(|it| it.contains("Reloading")));
+    token.delete(server);
+    server.run(&["reload"]);
+    assert_eq!(lines.find(|it| it.contains("Reloading")), None);
 }

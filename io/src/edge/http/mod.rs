@@ -27,6 +27,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
+use tribune_api::memory::Purpose;
 use tribune_api::{acl, flags, snapshot};
 use tribune_base::secret::Secret;
 
@@ -172,7 +173,8 @@ async fn respond(
     let result = {
         let answering = pin!(async {
             let spare = &api.agent.shared().edge.spare_requests;
-            let _place = if is_spare { lock(spare).admit(&request)? } else { None };
+            let place = if is_spare { lock(spare).admit(&request) } else { Ok(None) };
+            let _place = place.map_err(|_| api.agent.budget().refuse(Purpose::Connections))?;
             if let Payload::Refused(error) = payload {
                 return Err(*error);
             }

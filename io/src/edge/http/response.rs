@@ -36,6 +36,10 @@ pub(super) fn of(
         body = Body::default();
     } else if is_compressed {
         headers.add(CONTENT_ENCODING, "gzip");
+        // The configuration may have replaced this header.
+        if headers.0[VARY] != "Accept-Encoding" {
+            headers.0.append(VARY, HeaderValue::from_static("Accept-Encoding"));
+        }
         body = api.agent.shared().edge.gzip.compress(body);
     }
     let mut message = http::Response::new(body);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tribune_api::memory::{CONNECTION_LEN, Purpose};
+use tribune_api::memory::CONNECTION_LEN;
 use tribune_api::plan::Context;
 use tribune_base::id::Index;
 use tribune_core::admission::BODY_TIMEOUT;

@@ -82,6 +82,7 @@ async fn blocking_queries_that_fill_the_budget_leave_streams_for_short_requests(
     let refused = watchers.pop().unwrap().await.unwrap();
     assert!(refused.status() == 503 && refused.headers().contains_key("retry-after"));
     assert!((50..200).contains(&queue.len()), "{} wait", queue.len());
+    assert_eq!(client.budget.ask(|it, _| it.refused()), 500 - queue.len() as u64);
     assert_eq!(client.get("/").await.unwrap().status(), 200);
 }
 
@@ -134,4 +135,14 @@ async fn a_late_head_or_preface_ends_the_connection() {
         client.read_to_end(&mut Vec::new()).await.unwrap();
         assert_eq!(start.elapsed().as_secs(), Timeouts::default().head.as_secs());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compressed_answer_varies_by_its_encoding_whatever_is_configured() {
+    let headers = vec![("Vary".to_owned(), "Origin".to_owned())];
+    let mut client = Client::of(Api { headers, ..echo() }).await;
+    let request = http::Request::get("http://x/v1/kv/long/0").header("accept-encoding", "gzip");
+    let response =
+        client.sender.send_request(request.body(()).unwrap(), true).unwrap().0.await.unwrap();
+    assert_eq!(Vec::from_iter(response.headers().get_all("vary")), ["Origin", "Accept-Encoding"]);
 }

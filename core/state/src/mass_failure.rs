@@ -77,6 +77,25 @@ pub(crate) struct Table {
     failed: Tree<Name, Failed>,
     /// The services with a mass failure, each with its latest end.
     ongoing: Tree<Name, LeaderTime>,
+    /// The same services by their ends.
+    ends: Ends,
+}
+
+type Ends = Tree<(LeaderTime, Name), Name>;
+
+/// Follows the mass failures from state to state.
+#[derive(Debug, Default)]
+pub struct Watch(Ends);
+
+impl Watch {
+    /// The services whose mass failures have begun or ended since the last call. The others cost no time.
+    pub fn changed(&mut self, state: &Snapshot) -> BTreeSet<String> {
+        if self.0.is_empty() && state.mass_failure.ends.is_empty() {
+            return BTreeSet::new();
+        }
+        let before = std::mem::replace(&mut self.0, state.mass_failure.ends.clone());
+        before.differences(&self.0).map(ToString::to_string).collect()
+    }
 }
 
 /// Critical instances by node and id, each with the time of its failure.
@@ -103,6 +122,18 @@ pub(crate) struct Ongoing {
 }
 
 impl Table {
+    fn begin(&mut self, service: &Name, end: LeaderTime) {
+        self.end(service);
+        self.ongoing.insert(Arc::clone(service), end);
+        self.ends.insert((end, Arc::clone(service)), Arc::clone(service));
+    }
+
+    fn end(&mut self, service: &Name) {
+        if let Some(end) = self.ongoing.remove(service) {
+            self.ends.remove(&(end, Arc::clone(service)));
+        }
+    }
+
     /// The current mass failure of the service with this name in lower case.
     pub(crate) fn ongoing(&self, service: &Name) -> Option<Ongoing> {
         let failed = self.failed.get(service).filter(|_| self.ongoing.contains_key(service))?;
@@ -115,11 +146,10 @@ impl Table {
         let Some(Ongoing { settings, failed }) = ongoing else { return Self::default() };
         let time = LeaderTime::default();
         let failed = failed.iter().map(|[node, id]| (((&**node).into(), (&**id).into()), time));
-        Self {
-            settings: Some(*settings),
-            failed: [(Arc::clone(&service), failed.collect())].into_iter().collect(),
-            ongoing: [(service, time)].into_iter().collect(),
-        }
+        let mut table = Self { settings: Some(*settings), ..Self::default() };
+        table.begin(&service, time);
+        table.failed.insert(service, failed.collect());
+        table
     }
 }
 
@@ -141,7 +171,7 @@ impl table::Table for Table {
             Command::Configure(settings) => table.settings = *settings,
             Command::Expire => {
                 for (service, _) in before.iter().filter(|it| *it.1 <= *clock) {
-                    table.ongoing.remove(service);
+                    table.end(service);
                     table.failed.remove(service);
                 }
             }
@@ -173,7 +203,7 @@ impl table::Table for Table {
     }
 
     fn expiry(&self) -> Option<(LeaderTime, Command)> {
-        self.ongoing.values().min().map(|it| (*it, Command::Expire))
+        self.ends.first().map(|((end, _), _)| (*end, Command::Expire))
     }
 
     fn save(&self, out: &mut dyn FnMut(Record)) {
@@ -197,7 +227,7 @@ impl table::Table for Table {
                 failed.insert((node, id), at);
                 self.failed.insert(service, failed);
             }
-            Record::Ongoing(service, end) => _ = self.ongoing.insert(service.into(), end),
+            Record::Ongoing(service, end) => self.begin(&service.into(), end),
         }
         Ok(())
     }
@@ -241,14 +271,14 @@ fn record(
     let size = catalog.service_size(&service) as u64;
     let is_most = |it: &Failed| settings.percent.saturating_mul(size) < it.len() as u64 * 100;
     if !is_most(&failed) {
-        table.ongoing.remove(&service);
+        table.end(&service);
     } else if has_failed && !table.ongoing.contains_key(&service) {
         let recent = failed.iter().filter(|(it, at)| {
             clock.since(**at) <= settings.window && catalog.has_instance(&service, it)
         });
         failed = recent.map(|(it, at)| (it.clone(), *at)).collect();
         if is_most(&failed) && settings.instances_min <= failed.len() as u64 {
-            table.ongoing.insert(Arc::clone(&service), *clock + settings.duration);
+            table.begin(&service, *clock + settings.duration);
         }
     }
     if !failed.is_empty() {

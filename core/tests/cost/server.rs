@@ -15,7 +15,7 @@ use tribune_core::{
     Step, Uncached,
 };
 use tribune_state::kv_history::Rule;
-use tribune_state::{Registration, Service};
+use tribune_state::{Check, Registration, Service, Status, mass_failure};
 
 use crate::sample::Sample;
 use crate::world::{secs, server_config, write_call};
@@ -43,6 +43,13 @@ impl Server {
         (context.limits.copies.max, context.limits.answer.max) = (256 << 10, 256 << 10);
         context.kv_history =
             Some(vec![Rule { prefix: "app".into(), versions_max: 9, age_max: secs(99) }]);
+        context.mass_failure = Some(mass_failure::Settings {
+            keeps: false,
+            percent: 50,
+            instances_min: 3,
+            window: secs(30),
+            duration: secs(300),
+        });
         context.acl = Settings {
             mode: Mode::Enforcing,
             is_explicit: true,
@@ -57,6 +64,23 @@ impl Server {
         server.drain(RequestId(0));
         server.add_rows(count);
         server
+    }
+
+    /// Gives so many services a mass failure.
+    pub fn fail_services(&mut self, count: usize) {
+        for status in [Status::Passing, Status::Critical] {
+            let instance = |n| Service {
+                id: format!("f{n}"),
+                name: format!("f{}", n / 3),
+                ..Service::default()
+            };
+            let (node, services) = ("failing".into(), (0..3 * count).map(instance).collect());
+            let checks = vec![Check { id: "alive".into(), status, ..Check::default() }];
+            self.submit(write_call(
+                Registration { node, services, checks, ..Default::default() }.into(),
+            ));
+        }
+        assert_eq!(self.agent.view().snapshot.all().mass_failures().count(), count);
     }
 
     fn add_rows(&mut self, count: usize) {

@@ -6,7 +6,7 @@ use tribune_base::id::Term;
 use tribune_base::time::Instant;
 use tribune_local::external::ExternalChecks;
 use tribune_local::{CheckOutcome, RunId};
-use tribune_state::mass_failure::Command;
+use tribune_state::mass_failure::{Command, Watch};
 
 use super::LeaderContext;
 use crate::cx::Cx;
@@ -19,6 +19,7 @@ pub(super) struct Health {
     external: Option<ExternalChecks>,
     /// The services whose mass failure this leader has reported.
     reported: BTreeSet<String>,
+    watch: Watch,
 }
 
 impl Health {
@@ -26,7 +27,7 @@ impl Health {
         let config = &cx.config().agent;
         let external =
             config.external_checks.then(|| ExternalChecks::new(config.clone(), term.0, cx.now()));
-        Self { external, reported: BTreeSet::new() }
+        Self { external, reported: BTreeSet::new(), watch: Watch::default() }
     }
 
     /// Stores this leader's settings for mass failures.
@@ -69,16 +70,16 @@ impl Health {
 
     /// Reports the mass failures that have begun or ended.
     pub(super) fn on_applied(&mut self, leader: &mut LeaderContext<'_>) {
-        let rows = leader.replica.view().all();
-        for service in self.reported.extract_if(.., |it| rows.mass_failure(it).is_none()) {
-            leader.cx.event(Event::MassFailureEnded { service });
-        }
-        for failure in rows.mass_failures() {
-            if self.reported.insert(failure.service.to_owned()) {
-                leader.cx.event(Event::MassFailure {
-                    service: failure.service.to_owned(),
-                    keeps: failure.keeps,
-                });
+        let state = leader.replica.view();
+        for service in self.watch.changed(state) {
+            match state.all().mass_failure(&service) {
+                Some(it) if self.reported.insert(service.clone()) => {
+                    leader.cx.event(Event::MassFailure { service, keeps: it.keeps });
+                }
+                None if self.reported.remove(&service) => {
+                    leader.cx.event(Event::MassFailureEnded { service });
+                }
+                Some(_) | None => {}
             }
         }
     }

@@ -98,3 +98,15 @@ fn the_end_of_the_protection_wakes_blocking_queries() {
         assert_eq!(kept(store), "");
     }
 }
+
+#[test]
+fn a_watch_sees_only_the_beginning_and_the_end() {
+    let (store, mut watch) = (&mut store(), Watch::default());
+    let steps =
+        [("ab", Critical), ("c", Critical), ("d", Critical), ("ab", Passing), ("c", Passing)];
+    let seen = steps.map(|(nodes, status)| {
+        set(store, 1, nodes, "own", status);
+        String::from_iter(watch.changed(store.view()))
+    });
+    assert_eq!(seen, ["", "web", "", "web", ""]);
+}

@@ -138,7 +138,7 @@ async fn a_late_head_or_preface_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_compressed_answer_varies_by_its_encoding_whatever_is_configured() {
+async fn a_compressed_answer_varies_by_its_encoding_despite_a_configured_header() {
     let headers = vec![("Vary".to_owned(), "Origin".to_owned())];
     let mut client = Client::of(Api { headers, ..echo() }).await;
     let request = http::Request::get("http://x/v1/kv/long/0").header("accept-encoding", "gzip");

@@ -1,0 +1,1 @@
+"""How costs grow from a usual size N to 10 N."""

@@ -1,0 +1,1 @@
+"""Each module measures and prints one section of the results."""

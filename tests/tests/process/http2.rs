@@ -33,26 +33,30 @@ fn fetch(agent: &Agent, target: &str, flags: &[&str]) -> (String, Vec<u8>) {
 fn one_client_has_more_blocking_queries_than_it_may_have_connections() {
     let all = Datacenter::start(Mode::Secure);
     all.client.put("/v1/kv/a", "old");
-    let target =
-        format!("/v1/kv/a?raw&index={}&wait=[301-540]s", all.client.get("/v1/kv/a").index());
+    let index = all.client.get("/v1/kv/a").index();
     let waiting =
         || all.servers.iter().map(|it| it.gauge("consul.rpc.queries_blocking")).sum::<f64>();
     let before = waiting();
+    // Until it has the agent's settings, curl opens a connection for each request beyond the first 100.
     let watch = || {
-        let watchers =
-            curl(&all.client, &target, &["--parallel", "--parallel-max", "240"]).spawn().unwrap();
+        let watchers = [400, 500, 600].map(|last| {
+            let target = format!("/v1/kv/a?raw&index={index}&wait=[{}-{last}]s", last - 79);
+            curl(&all.client, &target, &["--parallel", "--parallel-max", "80"]).spawn().unwrap()
+        });
         eventually("all queries wait", || before + 240.0 <= waiting());
         watchers
     };
-    let mut cancelled = watch();
-    cancelled.kill().and_then(|()| cancelled.wait()).unwrap();
-    eventually("the queries have ended", || waiting() < before + 10.0);
+    for mut cancelled in watch() {
+        cancelled.kill().and_then(|()| cancelled.wait()).unwrap();
+    }
+    eventually("the queries have ended", || waiting() <= before);
 
     let watchers = watch();
     all.client.put("/v1/kv/a", "new");
-    let output = watchers.wait_with_output().unwrap();
-    assert_eq!(String::from_utf8(output.stderr).unwrap(), "2 200 \n".repeat(240));
-    assert_eq!(output.stdout, b"new".repeat(240));
+    for output in watchers.map(|it| it.wait_with_output().unwrap()) {
+        assert_eq!(String::from_utf8(output.stderr).unwrap(), "2 200 \n".repeat(80));
+        assert_eq!(output.stdout, b"new".repeat(80));
+    }
 }
 
 #[test]

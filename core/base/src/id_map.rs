@@ -6,6 +6,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
+use crate::visits::counted;
+
 /// A map whose keys come from a counter of this process. A change costs a quarter of that of an ordered map.
 ///
 /// Keys that another party chooses could collide, and need an ordered map.
@@ -46,7 +48,8 @@ impl<K: Copy + Hash + Ord, V> IdMap<K, V> {
 
     /// The keys whose value is `wanted`, in order.
     pub fn keys_where(&self, wanted: impl Fn(&V) -> bool) -> Vec<K> {
-        let mut keys: Vec<_> = self.0.iter().filter(|it| wanted(it.1)).map(|it| *it.0).collect();
+        let mut keys: Vec<_> =
+            self.0.iter().map(counted).filter(|it| wanted(it.1)).map(|it| *it.0).collect();
         keys.sort_unstable();
         keys
     }

@@ -25,3 +25,4 @@ pub mod secret;
 pub mod text;
 pub mod time;
 pub mod tree;
+pub mod visits;

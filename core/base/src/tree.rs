@@ -10,6 +10,8 @@ use equivalent::{Comparable, Equivalent};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
+use crate::visits::counted;
+
 /// An ordered map with copy-on-write: a clone takes constant time and shares all nodes that do not change
 /// later.
 ///
@@ -46,7 +48,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.get_mut(key)
+        counted(self.0.get_mut(key))
     }
 
     /// The value of `key`.
@@ -54,7 +56,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.get(key)
+        counted(self.0.get(key))
     }
 
     /// The key in the map that is equal to `key`, and its value.
@@ -90,12 +92,12 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
 
     /// All keys and values, in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.0.iter()
+        self.0.iter().map(counted)
     }
 
     /// All values, in the order of their keys.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
-        self.0.iter().map(|(_, value)| value)
+        self.iter().map(|(_, value)| value)
     }
 
     /// The keys in `range`, and their values, in order.
@@ -105,7 +107,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         K: Borrow<Q>,
         Q: Ord + ?Sized,
     {
-        self.0.range(range)
+        self.0.range(range).map(counted)
     }
 
     /// The keys from `first` on, and their values, in order.
@@ -116,7 +118,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.range::<_, Q>((Bound::Included(first), Bound::Unbounded))
+        self.0.range::<_, Q>((Bound::Included(first), Bound::Unbounded)).map(counted)
     }
 
     /// The smallest key, and its value.
@@ -151,7 +153,7 @@ impl<V: Clone> Tree<Key, V> {
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a V)> {
         let end = prefix_end(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        self.0.range::<_, [u8]>((Bound::Included(prefix), end))
+        self.0.range::<_, [u8]>((Bound::Included(prefix), end)).map(counted)
     }
 }
 

@@ -57,6 +57,8 @@ pub(crate) struct Probe {
     due: Instant,
     /// Until then, a failed run is repeated soon.
     eager_until: Instant,
+    /// From then on, the next result is saved even if the status stays.
+    save_due: Instant,
     /// The current run. The next one starts after its end.
     pub(crate) run: Option<RunId>,
 }
@@ -122,6 +124,11 @@ impl LocalCheck {
         self.critical_since = critical.then(|| self.critical_since.unwrap_or(now));
     }
 
+    /// Whether each change of the status is saved. Otherwise a healthy instance would leave DNS when the agent restarts.
+    pub(crate) fn saves_changes(&self) -> bool {
+        matches!(self.source, CheckSource::Probe(_)) || self.origin == Origin::Container
+    }
+
     /// The current run, if there is one.
     pub(crate) fn run(&self) -> Option<RunId> {
         match &self.source {
@@ -175,6 +182,7 @@ impl Probe {
             thresholds,
             due: now + rng.up_to(interval),
             eager_until: now,
+            save_due: now,
             run: None,
         }
     }
@@ -182,6 +190,24 @@ impl Probe {
     /// Runs the check now, and for one interval repeats it soon after each failure, because its program is starting.
     pub(crate) fn hasten(&mut self, now: Instant) {
         (self.due, self.eager_until) = (now, now + self.interval);
+    }
+
+    /// Whether a status that was saved `age` ago still counts after a restart. A run at `soon` then confirms it.
+    pub(crate) fn resume(&mut self, soon: Instant, age: Duration) -> bool {
+        let is_recent = age < self.interval.saturating_add(SAVE_INTERVAL * 2);
+        if is_recent {
+            self.due = self.due.min(soon);
+        }
+        is_recent
+    }
+
+    /// Whether the status has to be saved again, because the age of its file says how recent it is.
+    pub(crate) fn take_save_due(&mut self, now: Instant) -> bool {
+        let is_due = self.save_due <= now;
+        if is_due {
+            self.save_due = now + SAVE_INTERVAL;
+        }
+        is_due
     }
 
     /// When the next run is due. `None` during a run.
@@ -250,6 +276,8 @@ pub(crate) fn truncate(output: &str, len_max: usize) -> String {
 
 /// The maximum length of the prefix that the shell may add to the output of a run, in bytes.
 pub(crate) const OUTPUT_PREFIX_MAX: usize = 1024;
+
+const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 
 const EAGER_INTERVAL: Duration = Duration::from_millis(500);
 

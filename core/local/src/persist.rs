@@ -56,7 +56,7 @@ pub(crate) struct ContainerService {
     pub(crate) service: ServiceDefinition,
 }
 
-/// The last report to a TTL check.
+/// The last result of a check.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct State {

@@ -41,8 +41,8 @@ pub struct LocalServices {
     /// The check of each run. Invariant: the probe of the check has the number of the run.
     runs: BTreeMap<RunId, String>,
     issued: RunId,
-    /// Whether the status of alias checks must be computed again.
-    aliases_stale: bool,
+    /// The services whose aliases must be computed again. The empty id stands for the node, which concerns all.
+    stale_targets: BTreeSet<String>,
     /// See [`Self::hide_aliased_output`].
     hides_aliased_output: bool,
     /// When to search for services that were critical for too long.
@@ -80,7 +80,7 @@ impl LocalServices {
             timers: BTreeSet::new(),
             runs: BTreeMap::new(),
             issued: RunId::default(),
-            aliases_stale: false,
+            stale_targets: BTreeSet::new(),
             hides_aliased_output: false,
             reap_due: now + config.reap_interval,
             registrar: container::Registrar::new(&config, now),
@@ -101,10 +101,14 @@ impl LocalServices {
         let Some(id) = self.runs.remove(&run) else { return };
         let check = self.tables.checks.get_mut(&id).expect("each run belongs to an existing check");
         let CheckSource::Probe(probe) = &mut check.source else { panic!("{id} is not a probe") };
+        let is_save_due = probe.take_save_due(now);
         if let Some(outcome) = probe.finish(now, outcome) {
             let len_max = check.output_max + OUTPUT_PREFIX_MAX;
             let output = truncate(&outcome.output, len_max);
             self.observe(now, &id, CheckOutcome { output, ..outcome });
+        }
+        if is_save_due {
+            self.save_state(&id);
         }
         self.schedule(&id);
         self.finish(now);
@@ -125,7 +129,8 @@ impl LocalServices {
     /// Sets whether the aliases that clients have registered copy only the status of their target. With access control,
     /// the readers of an alias may lack the permission for that target.
     pub fn hide_aliased_output(&mut self, now: Instant, hides: bool) {
-        (self.hides_aliased_output, self.aliases_stale) = (hides, true);
+        self.hides_aliased_output = hides;
+        self.stale_targets.insert(String::new());
         self.finish(now);
     }
 
@@ -276,8 +281,8 @@ impl LocalServices {
         let (to, output) = (check.row.status, &check.row.output);
         let is_reported = from != to || (is_first && to == Status::Critical && !output.is_empty());
         let reported = is_reported.then(|| output.clone());
-        // Without its status, a healthy container would leave DNS whenever the agent restarts.
-        let is_saved = check.origin == Origin::Container && from != to;
+        let is_saved = check.saves_changes() && from != to;
+        let service = check.row.service_id.clone();
         match change {
             Change::Nothing => return,
             Change::Later => {}
@@ -289,7 +294,7 @@ impl LocalServices {
         if is_saved {
             self.save_state(id);
         }
-        self.aliases_stale = true;
+        self.stale_targets.insert(service);
         if let Some(output) = reported {
             self.event(Event::StatusChanged { check: id.to_owned(), from, to, output });
         }
@@ -329,7 +334,7 @@ impl LocalServices {
 
     /// Ends each method that changes the state: updates alias checks, and produces the outputs.
     fn finish(&mut self, now: Instant) {
-        if std::mem::take(&mut self.aliases_stale) {
+        if !self.stale_targets.is_empty() {
             self.refresh_aliases(now);
         }
         self.outputs.extend(self.files.next());
@@ -343,7 +348,7 @@ impl LocalServices {
     fn refresh_aliases(&mut self, now: Instant) {
         // Many aliases can have the same target.
         let mut outcomes = BTreeMap::new();
-        for id in self.tables.aliases().cloned().collect::<Vec<_>>() {
+        for id in self.tables.aliases_of(&self.stale_targets) {
             let check = &self.tables.checks[&id];
             let CheckSource::Alias(service) = &check.source else { continue };
             let is_hidden = self.hides_aliased_output && check.origin != Origin::Config;
@@ -354,7 +359,7 @@ impl LocalServices {
             self.observe(now, &id, CheckOutcome { status: outcome.status, output });
         }
         // The results do not depend on other aliases, so no further update is necessary.
-        self.aliases_stale = false;
+        self.stale_targets.clear();
     }
 
     fn event(&mut self, event: Event) {

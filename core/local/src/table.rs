@@ -21,8 +21,8 @@ pub(crate) struct Tables {
     /// Invariant: the ids of `checks` by the id of their service. Checks of the node are under the empty
     /// id.
     by_service: BTreeMap<String, BTreeSet<String>>,
-    /// Invariant: the ids of the alias checks in `checks`.
-    aliases: BTreeSet<String>,
+    /// Invariant: the targets and ids of the alias checks in `checks`.
+    aliases: BTreeSet<(String, String)>,
     /// Invariant: has the memory of each service and check.
     pub(crate) memory: Memory,
 }
@@ -72,9 +72,7 @@ impl Tables {
         }
         let id = check.row.id.clone();
         let old = self.remove_check(&id);
-        if matches!(check.source, CheckSource::Alias(_)) {
-            self.aliases.insert(id.clone());
-        }
+        self.aliases.extend(alias_key(&check));
         self.by_service.entry(check.row.service_id.clone()).or_default().insert(id.clone());
         self.memory.set(Key::Check(id.clone()), memory::of_local_check(&check));
         self.checks.insert(id, check);
@@ -84,7 +82,7 @@ impl Tables {
     /// Removes a check and returns it.
     pub(crate) fn remove_check(&mut self, id: &str) -> Option<LocalCheck> {
         let check = self.checks.remove(id)?;
-        self.aliases.remove(id);
+        alias_key(&check).map(|it| self.aliases.remove(&it));
         self.memory.set(Key::Check(id.to_owned()), 0);
         if let Some(ids) = self.by_service.get_mut(&check.row.service_id) {
             ids.remove(id);
@@ -111,9 +109,22 @@ impl Tables {
         self.check_ids("").chain(own).map(|id| &self.checks[id])
     }
 
-    /// The ids of the alias checks.
-    pub(crate) fn aliases(&self) -> impl Iterator<Item = &String> {
-        self.aliases.iter()
+    /// The ids of the alias checks that follow one of these services, also through other aliases, or that belong to one.
+    /// All follow the node, which has the empty id.
+    pub(crate) fn aliases_of(&self, services: &BTreeSet<String>) -> BTreeSet<String> {
+        let (mut found, mut waiting) = (BTreeSet::new(), Vec::from_iter(services));
+        while let Some(target) = waiting.pop() {
+            if target.is_empty() {
+                return self.aliases.iter().map(|it| it.1.clone()).collect();
+            }
+            let aliases = self.aliases.range((target.clone(), String::new())..);
+            let new =
+                aliases.take_while(|it| it.0 == *target).filter(|it| found.insert(it.1.clone()));
+            waiting.extend(new.map(|it| &self.checks[&it.1].row.service_id));
+        }
+        let own = services.iter().flat_map(|it| self.check_ids(it));
+        found.extend(own.filter(|it| alias_key(&self.checks[*it]).is_some()).cloned());
+        found
     }
 
     /// Copies the current name and tags of a service to its checks.
@@ -134,13 +145,19 @@ impl Tables {
             !check.service_id.is_empty() && !self.services.contains_key(&check.service_id)
         };
         indexed == self.checks.len()
+            && self.aliases == self.checks.values().filter_map(alias_key).collect()
             && self.checks.iter().all(|(id, check)| {
                 *id == check.row.id
                     && self.by_service.get(&check.row.service_id).is_some_and(|it| it.contains(id))
-                    && matches!(check.source, CheckSource::Alias(_)) == self.aliases.contains(id)
                     && !orphaned(&check.row)
             })
     }
+}
+
+/// The target and the id of an alias check.
+fn alias_key(check: &LocalCheck) -> Option<(String, String)> {
+    let CheckSource::Alias(target) = &check.source else { return None };
+    Some((target.clone(), check.row.id.clone()))
 }
 
 /// The row for `definition`, which must be valid.

@@ -363,7 +363,7 @@ impl LocalServices {
             self.sync.mark(Key::Service(id.clone()), self.change);
         }
         self.tables.refresh_checks_of(&id);
-        self.aliases_stale = true;
+        self.stale_targets.insert(id);
     }
 
     /// Adds or replaces a check. An existing check keeps its status and output, even if the definition has
@@ -436,14 +436,15 @@ impl LocalServices {
     pub(super) fn insert_check(&mut self, check: LocalCheck) {
         let id = check.row.id.clone();
         let to = check.row.service_id.clone();
+        self.stale_targets.insert(to.clone());
         if let Some(old) = self.tables.insert_check(check) {
+            self.stale_targets.insert(old.row.service_id.clone());
             self.stop(&old);
             if old.row.service_id != to {
                 self.event(Event::CheckMoved { check: id.clone(), from: old.row.service_id, to });
             }
         }
         self.sync.mark(Key::Check(id.clone()), self.change);
-        self.aliases_stale = true;
         self.schedule(&id);
     }
 
@@ -466,7 +467,7 @@ impl LocalServices {
             self.save_container_file(id, None);
         }
         self.sync.mark(Key::Service(id.to_owned()), self.change);
-        self.aliases_stale = true;
+        self.stale_targets.insert(id.to_owned());
         if self.sidecar_of(id).is_some() {
             self.remove_service(&sidecar_name(id));
         }
@@ -478,13 +479,12 @@ impl LocalServices {
         let check = self.tables.remove_check(id).expect("the caller has found the check");
         self.stop(&check);
         self.remove_file(check.origin, persist::check_path(id));
-        let has_state =
-            matches!(check.source, CheckSource::Ttl(_)) || check.origin == Origin::Container;
+        let has_state = matches!(check.source, CheckSource::Ttl(_)) || check.saves_changes();
         if has_state && self.config.persist {
             self.files.write(self.change, persist::state_path(id), None);
         }
         self.sync.mark(Key::Check(id.to_owned()), self.change);
-        self.aliases_stale = true;
+        self.stale_targets.insert(check.row.service_id);
     }
 
     /// Stops the current run of a check, if there is one.

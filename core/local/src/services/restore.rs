@@ -88,8 +88,8 @@ impl LocalServices {
                 self.purge(file);
             }
         }
-        for (file, (state, age)) in records.states {
-            self.restore_state(now, file, state, age);
+        for (n, (file, saved)) in (0..).zip(records.states) {
+            self.restore_state(now, file, saved, now + FIRST_RUN_SPACING * n);
         }
         self.is_restoring = false;
         self.finish(now);
@@ -132,16 +132,23 @@ impl LocalServices {
         }
     }
 
-    /// Restores the status of a container's check, or a report to a TTL check that is still valid. Otherwise removes the file.
-    fn restore_state(&mut self, now: Instant, file: String, state: State, age: Duration) {
+    /// Restores the status of a container's check, a recent result of a probe, or a report to a TTL check that is still
+    /// valid. Otherwise removes the file.
+    fn restore_state(
+        &mut self,
+        now: Instant,
+        file: String,
+        (state, age): (State, Duration),
+        first_run: Instant,
+    ) {
         let check = self.tables.checks.get_mut(&state.check_id);
         let resumed = check.and_then(|check| match &mut check.source {
             CheckSource::Ttl(ttl) => ttl.resume(now, age).then_some(check),
             CheckSource::Probe(_) | CheckSource::Container if check.origin == Origin::Container => {
                 Some(check)
             }
-            CheckSource::Probe(_)
-            | CheckSource::Container
+            CheckSource::Probe(probe) => probe.resume(first_run, age).then_some(check),
+            CheckSource::Container
             | CheckSource::Alias(_)
             | CheckSource::Maintenance
             | CheckSource::Unsupported => None,
@@ -151,7 +158,7 @@ impl LocalServices {
         };
         check.row.output = state.output;
         check.set_status(now, status);
-        self.aliases_stale = true;
+        self.stale_targets.insert(check.row.service_id.clone());
         let id = state.check_id;
         self.sync.mark(crate::sync::Key::Check(id.clone()), self.change);
         self.schedule(&id);
@@ -164,6 +171,9 @@ impl LocalServices {
         self.event(Event::FilePurged { name: file });
     }
 }
+
+/// The time between the runs that confirm restored statuses, so that a thousand checks do not start at once.
+const FIRST_RUN_SPACING: Duration = Duration::from_millis(10);
 
 pub(super) fn id_of(check: &CheckDefinition) -> &str {
     if check.id.is_empty() { &check.name } else { &check.id }

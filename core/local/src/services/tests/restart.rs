@@ -67,6 +67,33 @@ fn a_report_stays_valid_over_a_restart_until_its_ttl_has_passed() {
 }
 
 #[test]
+fn the_recent_status_of_a_probe_survives_a_restart_until_a_prompt_run() {
+    let mut before = TestAgent::new();
+    before.register_check(r#"{"Name":"c","TCP":"db:1","Interval":"10s"}"#);
+    before.register_check(r#"{"Name":"alias","AliasNode":"n1"}"#);
+    before.advance(10);
+    before.finish_run(Status::Passing, "fine");
+    let mut after = restart(&before, 600, &[], &[]);
+    assert_eq!(["c", "alias"].map(|it| after.status(it)), [Status::Passing; 2]);
+    after.advance(0);
+    after.finish_run(Status::Critical, "refused");
+    assert_eq!(restart(&after, 1, &[], &[]).status("c"), Status::Critical);
+    assert_eq!(restart(&before, 610, &[], &[]).status("c"), Status::Critical);
+}
+
+#[test]
+fn a_steady_status_is_saved_every_five_minutes() {
+    let mut agent = TestAgent::new();
+    agent.register_check(r#"{"Name":"c","TCP":"db:1","Interval":"1m"}"#);
+    let saving = (0..11).filter(|_| {
+        agent.advance(60);
+        agent.finish_run(Status::Passing, "fine");
+        agent.files.remove(&persist::state_path("c")).is_some()
+    });
+    assert_eq!(Vec::from_iter(saving), [0, 5, 10]);
+}
+
+#[test]
 fn the_configuration_takes_precedence_over_files() {
     let mut before = TestAgent::new();
     before.register_service(r#"{"Name":"web","Port":80}"#);

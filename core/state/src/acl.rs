@@ -6,6 +6,7 @@
 mod index;
 mod permissions;
 mod row;
+mod watch;
 mod write;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub use self::row::{
     ANONYMOUS, ANONYMOUS_SECRET, AuthMethod, BindingRule, Body, Grants, Identity, Kind, Link,
     MANAGEMENT, Policy, READ_ONLY, Row, RowKey, StoredSecret, Token,
 };
+pub use self::watch::{Revision, Watch};
 pub(crate) use self::write::restore;
 use crate::outcome::Outcome;
 use crate::reader::Reader;

@@ -22,6 +22,10 @@ pub(super) struct Rows {
     pub(super) by_expiry: Tree<(WallTime, Uuid), ()>,
     /// The permissions of tokens, and how many tokens share them.
     pub(super) by_grants: Tree<Arc<Grants>, (Compiled, usize)>,
+    /// The keys of `by_grants`, by the policies and roles that they link to.
+    pub(super) grants_by_link: Tree<(RowKey, Arc<Grants>), ()>,
+    /// The roles, by the policies that they link to.
+    pub(super) roles_by_link: Tree<(RowKey, Uuid), ()>,
     pub(super) bases: Bases,
     /// The number of rows of each kind.
     pub(super) counts: [usize; 5],
@@ -54,6 +58,12 @@ impl Rows {
         row
     }
 
+    /// Whether a token or a role links to this row.
+    pub(super) fn is_linked(&self, key: RowKey) -> bool {
+        self.grants_by_link.iter_from(&(key, Arc::default())).next().is_some_and(|it| it.0.0 == key)
+            || self.roles_by_link.iter_from(&(key, Uuid(0))).next().is_some_and(|it| it.0.0 == key)
+    }
+
     /// Adds a row whose id and secret are new.
     pub(super) fn insert(&mut self, row: Arc<Row>) {
         if !row.name.is_empty() {
@@ -68,8 +78,14 @@ impl Rows {
                 *count += 1;
             } else {
                 let compiled = self.uncompiled(&token.grants);
-                self.by_grants.insert(token.grants.clone().into(), (compiled, 1));
+                let grants = Arc::new(token.grants.clone());
+                for link in grants.links() {
+                    self.grants_by_link.insert((link, Arc::clone(&grants)), ());
+                }
+                self.by_grants.insert(grants, (compiled, 1));
             }
+        } else if let Some(grants) = row.grants() {
+            grants.links().for_each(|it| _ = self.roles_by_link.insert((it, row.id), ()));
         }
         self.counts[row.kind() as usize] += 1;
         self.by_key.insert(row.key(), row);
@@ -86,9 +102,26 @@ impl Rows {
             }
             match self.by_grants.get_mut(&token.grants) {
                 Some((_, count @ 2..)) => *count -= 1,
-                _ => _ = self.by_grants.remove(&token.grants),
+                _ => self.remove_grants(&Arc::new(token.grants.clone())),
             }
+        } else if let Some(grants) = row.grants() {
+            grants.links().for_each(|it| _ = self.roles_by_link.remove(&(it, row.id)));
         }
         Some(row)
+    }
+
+    fn remove_grants(&mut self, grants: &Arc<Grants>) {
+        if let Some((compiled, _)) = self.by_grants.remove(grants) {
+            self.bases.release(&compiled);
+        }
+        grants.links().for_each(|it| _ = self.grants_by_link.remove(&(it, Arc::clone(grants))));
+    }
+}
+
+impl Grants {
+    /// The policies and the roles.
+    pub(super) fn links(&self) -> impl Iterator<Item = RowKey> {
+        let policies = self.policies.iter().map(|it| (Kind::Policy, it.id));
+        policies.chain(self.roles.iter().map(|it| (Kind::Role, it.id)))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use tribune_acl::{Caller, Permissions, Rules, Template};
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
@@ -28,9 +28,9 @@ struct Base {
     permissions: OnceLock<Option<Permissions>>,
 }
 
-/// The bases that tokens have, by their policies and roles. Comparisons ignore them.
+/// The bases that tokens have, by their policies and roles, each with the number of its users. Comparisons ignore them.
 #[derive(Clone, Default)]
-pub(super) struct Bases(Tree<Arc<Grants>, Weak<Base>>);
+pub(super) struct Bases(Tree<Arc<Grants>, (Arc<Base>, usize)>);
 
 impl Snapshot {
     /// The token with this secret, and what it permits.
@@ -112,42 +112,47 @@ impl Snapshot {
 impl Rows {
     /// Discards the compiled permissions that depend on one of these policies and roles. `None`: all.
     pub(super) fn recompile(&mut self, changed: Option<&BTreeSet<RowKey>>) {
-        let links = |grants: &Grants| {
-            let policies = grants.policies.iter().map(|it| (Kind::Policy, it.id));
-            let mut keys = policies.chain(grants.roles.iter().map(|it| (Kind::Role, it.id)));
-            changed.is_none_or(|changed| keys.any(|it| changed.contains(&it)))
-        };
-        let depends =
-            |it: &Grants| links(it) || self.roles_of(it).filter_map(Row::grants).any(links);
-        let outdated = self.by_grants.iter().filter(|it| depends(it.0));
-        let outdated: Vec<_> = outdated.map(|(it, (_, count))| (Arc::clone(it), *count)).collect();
-        self.bases = self.bases.without(depends);
-        for (grants, count) in outdated {
-            let compiled = self.uncompiled(&grants);
-            self.by_grants.insert(grants, (compiled, count));
+        let outdated = changed.map_or_else(
+            || self.by_grants.iter().map(|it| Arc::clone(it.0)).collect(),
+            |changed| self.dependents(changed),
+        );
+        // An outdated base must lose all its users before it is looked up again.
+        if !self.bases.0.is_empty() {
+            let users = outdated.iter().filter_map(|it| self.by_grants.get(it));
+            users.for_each(|it| self.bases.release(&it.0));
         }
+        for grants in outdated {
+            let compiled = self.uncompiled(&grants);
+            self.by_grants.get_mut(&grants).expect("the index has only known grants").0 = compiled;
+        }
+    }
+
+    /// The grants of the tokens that have one of these policies and roles, also through a role.
+    fn dependents(&self, changed: &BTreeSet<RowKey>) -> BTreeSet<Arc<Grants>> {
+        let roles_with = |&key| self.roles_by_link.range((key, Uuid(0))..=(key, Uuid(u128::MAX)));
+        let roles = changed.iter().flat_map(roles_with).map(|it| (Kind::Role, it.0.1));
+        let grants_with = |key| {
+            let links = self.grants_by_link.iter_from(&(key, Arc::default())).map(|it| it.0);
+            links.take_while(move |it| it.0 == key).map(|it| Arc::clone(&it.1))
+        };
+        changed.iter().copied().chain(roles).flat_map(grants_with).collect()
     }
 
     /// The place for the permissions of tokens with these grants.
     pub(super) fn uncompiled(&mut self, grants: &Grants) -> Compiled {
-        let Some(grants) = self.base_of(grants) else { return Compiled::default() };
-        let base = self.bases.0.get(&grants).and_then(Weak::upgrade).unwrap_or_else(|| {
-            if 2 * self.by_grants.len() < self.bases.0.len() {
-                self.bases = self.bases.without(|_| false);
-            }
-            let base = Arc::new(Base { grants: grants.clone(), permissions: OnceLock::new() });
-            self.bases.0.insert(grants.into(), Arc::downgrade(&base));
-            base
-        });
-        Compiled { base: Some(base), ..Compiled::default() }
+        Compiled {
+            base: self.base_of(grants).map(|it| self.bases.acquire(it)),
+            ..Compiled::default()
+        }
     }
 
     /// The largest policies and roles, which have all but an eighth of the rules. `None`: there are few rules.
     fn base_of(&self, grants: &Grants) -> Option<Grants> {
-        let policies = grants.policies.iter().map(|it| (Kind::Policy, it.id));
-        let keys = policies.chain(grants.roles.iter().map(|it| (Kind::Role, it.id)));
-        let mut parts: Vec<_> = keys.map(|it| (self.rules_len(it), it)).collect();
+        let mut parts: Vec<_> = grants.links().map(|it| (self.rules_len(it), it)).collect();
         let total: usize = parts.iter().map(|it| it.0).sum();
+        if total < SHARED_LEN_MIN {
+            return None;
+        }
         let (mut base, mut own_len) = (Grants::default(), 0);
         parts.sort_unstable();
         for (len, (kind, id)) in parts {
@@ -157,7 +162,7 @@ impl Rows {
                 links.push(Link { id, name: String::new() });
             }
         }
-        (SHARED_LEN_MIN <= total).then_some(base)
+        Some(base)
     }
 
     /// About how long the rules of a policy or a role are, in bytes.
@@ -215,14 +220,22 @@ impl Rows {
 }
 
 impl Bases {
-    /// The bases that a token still has, and that are not `outdated`.
-    fn without(&self, outdated: impl Fn(&Grants) -> bool) -> Self {
-        let mut kept = Tree::default();
-        for (grants, base) in self.0.iter().filter(|it| it.1.strong_count() != 0 && !outdated(it.0))
-        {
-            kept.insert(Arc::clone(grants), Weak::clone(base));
+    fn acquire(&mut self, grants: Grants) -> Arc<Base> {
+        if let Some((base, users)) = self.0.get_mut(&grants) {
+            *users += 1;
+            return Arc::clone(base);
         }
-        Self(kept)
+        let base = Arc::new(Base { grants: grants.clone(), permissions: OnceLock::new() });
+        self.0.insert(grants.into(), (Arc::clone(&base), 1));
+        base
+    }
+
+    pub(super) fn release(&mut self, user: &Compiled) {
+        let Some(base) = &user.base else { return };
+        match self.0.get_mut(&base.grants) {
+            Some((_, users @ 2..)) => *users -= 1,
+            _ => _ = self.0.remove(&base.grants),
+        }
     }
 }
 

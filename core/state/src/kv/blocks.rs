@@ -80,8 +80,10 @@ impl Blocks {
     /// The entries under `prefix` that have a lock or a TTL, in order.
     pub(super) fn indexed(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
         let blocks = &self.blocks[self.position(prefix)..self.starting_with(prefix).end];
-        let entries = blocks.iter().filter(|it| it.totals.indexed != 0).flat_map(|it| it.entries());
-        entries.filter(move |it| it.is_indexed() && it.key().starts_with(prefix))
+        let blocks = blocks.iter().filter(|it| it.totals.indexed != 0);
+        let entries =
+            blocks.flat_map(|it| it.rows.iter_from::<[u8]>(prefix)).map(|(row, ())| &row.entry);
+        entries.take_while(|it| it.key().starts_with(prefix)).filter(|it| it.is_indexed())
     }
 
     /// The newest write under a prefix that is not empty, or `None` if it has no keys. The key of that write may

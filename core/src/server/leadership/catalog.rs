@@ -16,14 +16,14 @@
 //! Where TLS proves roles, gossip changes neither the address nor the id of a node. A server confirms them to the
 //! leader. A client agent writes them itself, and the leader then adds `serfHealth`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, Status as MemberStatus};
-use tribune_state::catalog::SERF_HEALTH;
+use tribune_state::catalog::{Name, SERF_HEALTH, fold};
 use tribune_state::{
     Check, Command, Deregistration, Entry, Node, Reader, Registration, Service, Status,
 };
@@ -38,8 +38,13 @@ use crate::server::AGENT_FAILED;
 pub(super) struct CatalogSync {
     /// Nodes of the catalog that are not in the pool, and when the leader found that.
     unknown: BTreeMap<String, Instant>,
-    /// Members whose agents have yet to write their nodes, and the last change of the node with that name.
-    awaited: BTreeMap<Arc<str>, Option<Index>>,
+    /// Members whose agents have yet to write their nodes, by their names in lower case.
+    awaited: BTreeMap<Name, Arc<str>>,
+    /// The index of the state up to which the nodes of `awaited` were looked for.
+    searched: Index,
+    /// The members that the current comparison has yet to reach, and when it continues.
+    uncompared: VecDeque<Arc<str>>,
+    next_slice: Instant,
     /// When to compare all members with the catalog again.
     next: Instant,
     /// The last entry in which this leader has proposed a change of the catalog.
@@ -49,10 +54,11 @@ pub(super) struct CatalogSync {
 impl CatalogSync {
     /// Registers this server, and compares all other members with the catalog.
     pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
+        self.searched = leader.replica.view().index();
         // If the catalog has the same registration, nothing changes and no blocking query wakes up.
         self.propose(leader, Command::from(own_registration(leader.cx.config())));
         if bug!(C05) {
-            for member in other_members(leader) {
+            for member in Vec::from_iter(other_members(leader).cloned()) {
                 let command = failure_registration(leader, &member);
                 command.into_iter().for_each(|it| self.propose(leader, it));
             }
@@ -67,10 +73,23 @@ impl CatalogSync {
         if own.is_some_and(|it| registration(leader, it).is_some()) {
             self.propose(leader, Command::from(own_registration(leader.cx.config())));
         }
-        for member in other_members(leader) {
-            self.compare(leader, &member, false);
-        }
+        self.uncompared = other_members(leader).map(|it| Arc::clone(&it.name)).collect();
+        self.compare_slice(leader);
         self.compare_unknown(leader);
+    }
+
+    fn compare_slice(&mut self, leader: &mut LeaderContext<'_>) {
+        self.next_slice = leader.cx.now() + SLICE_INTERVAL;
+        let names = self.uncompared.drain(..SLICE_LEN.min(self.uncompared.len())).collect();
+        self.compare_named(leader, names);
+    }
+
+    fn compare_named(&mut self, leader: &mut LeaderContext<'_>, names: Vec<Arc<str>>) {
+        for name in names {
+            if let Some(member) = leader.membership.lan().member(&name).cloned() {
+                self.compare(leader, &member, false);
+            }
+        }
     }
 
     /// Proposes a change of the catalog. If the log is full, the leader soon compares all members again. If
@@ -91,17 +110,19 @@ impl CatalogSync {
         self.next = at;
     }
 
-    pub(super) const fn poll_timeout(&self) -> Instant {
-        self.next
+    pub(super) fn poll_timeout(&self) -> Instant {
+        if self.uncompared.is_empty() { self.next } else { self.next_slice }
     }
 
     /// Compares all members with the catalog, if it is time.
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
-        if now < self.next {
+        if now < self.poll_timeout() {
             return;
         }
-        if leader.replica.applied() < self.written {
+        if !self.uncompared.is_empty() {
+            self.compare_slice(leader);
+        } else if leader.replica.applied() < self.written {
             self.next = now + RETRY;
         } else {
             self.compare_all(leader);
@@ -131,7 +152,7 @@ impl CatalogSync {
         if leader.consensus.is_disk_full() {
             return;
         }
-        self.awaited.remove(&member.name);
+        self.awaited.remove(&fold(&member.name));
         let entry = match member.status {
             _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
             MemberStatus::Alive | MemberStatus::Leaving if is_hint(leader, member) => {
@@ -181,7 +202,7 @@ impl CatalogSync {
         if is_harmless {
             return registration(leader, member);
         }
-        self.awaited.insert(Arc::clone(&member.name), known.map(|it| it.modify));
+        self.awaited.insert(fold(&member.name), Arc::clone(&member.name));
         // An agent with a new id can take the name only from a node that has failed.
         let owner = known.filter(|it| it.id.is_some_and(|id| id != member.id))?;
         let is_passing = serf_health_of(rows, &owner.name)?.status == Status::Passing;
@@ -190,14 +211,19 @@ impl CatalogSync {
 
     /// Compares the members again whose agents have written their nodes.
     pub(super) fn on_applied(&mut self, leader: &mut LeaderContext<'_>) {
-        let rows = leader.replica.view().all();
-        let written = self
-            .awaited
-            .extract_if(.., |name, seen| rows.node(name).1.map(|it| it.modify) != *seen);
-        let members = written.filter_map(|(name, _)| leader.membership.lan().member(&name));
-        for member in members.cloned().collect::<Vec<_>>() {
-            self.compare(leader, &member, false);
+        let state = leader.replica.view();
+        let (log, after) =
+            (state.catalog_changes(), std::mem::replace(&mut self.searched, state.index()));
+        if self.awaited.is_empty() {
+            return;
         }
+        let names = if log.covers(after) {
+            let written = log.back_to(after).filter(|it| it.node(state.all()).is_some());
+            written.filter_map(|it| self.awaited.remove(&fold(it.node_name()))).collect()
+        } else {
+            std::mem::take(&mut self.awaited).into_values().collect()
+        };
+        self.compare_named(leader, names);
     }
 
     /// Marks nodes as failed, and later deregisters them, if they were members but are not in the pool.
@@ -235,9 +261,9 @@ impl CatalogSync {
 }
 
 /// All members but the leader itself.
-fn other_members(leader: &LeaderContext<'_>) -> Vec<Member> {
+fn other_members<'a>(leader: &'a LeaderContext<'_>) -> impl Iterator<Item = &'a Member> {
     let own = &*leader.cx.config().name;
-    leader.membership.lan().members().filter(|it| *it.name != *own).cloned().collect()
+    leader.membership.lan().members().filter(move |it| *it.name != *own)
 }
 
 /// Whether a member is a server of another cluster in the same pool. That cluster has a catalog of its own.
@@ -409,6 +435,10 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time until the next comparison if a change could not be proposed or is not applied yet.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// The members that are compared in one step.
+const SLICE_LEN: usize = 256;
+const SLICE_INTERVAL: Duration = Duration::from_millis(4);
 
 /// How long a node may be missing in the pool before it counts as failed.
 const UNKNOWN_MAX: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use tribune_acl::{Caller, Needs, Resource, Visibility};
+use tribune_acl::{Access, Caller, Needs, Resource, Visibility};
 use tribune_base::id::Index;
 use tribune_state::excerpt::Subject;
 use tribune_state::mesh::{self, Route};
@@ -27,6 +27,11 @@ pub(crate) trait Evaluate {
     /// What a blocking query waits for: each change of the answer must change the index of this
     /// topic.
     fn topic(&self) -> Topic;
+
+    /// See [`Read::narrow_topics`](crate::plan::Read::narrow_topics).
+    fn narrow_topics(&self, _: Reader<'_>) -> Option<Vec<Topic>> {
+        None
+    }
 
     /// The answer, or the error that the client gets. Equal arguments give equal answers.
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error>;
@@ -419,6 +424,27 @@ impl Selection {
         })
     }
 
+    /// The nodes from a name on whose rows the client wants.
+    pub(crate) fn nodes<'a>(
+        &self,
+        rows: Reader<'a>,
+        from: catalog::Name,
+    ) -> impl Iterator<Item = &'a Node> {
+        let indexed = self.indexed_nodes(rows, from.clone());
+        let all = indexed.is_none().then(|| rows.nodes_from(from).filter(|it| self.has_node(it)));
+        indexed.into_iter().flatten().chain(all.into_iter().flatten())
+    }
+
+    /// The same, if an index finds them.
+    pub(crate) fn indexed_nodes<'a>(
+        &self,
+        rows: Reader<'a>,
+        from: catalog::Name,
+    ) -> Option<impl Iterator<Item = &'a Node>> {
+        let (key, value) = self.node_meta.first()?;
+        Some(rows.nodes_with_meta(key, value, from)?.filter(|it| self.has_node(it)))
+    }
+
     /// Whether a row fulfils the filter.
     pub(crate) fn accepts(&self, row: &dyn Row, steps: &Steps) -> bool {
         self.filter.as_ref().is_none_or(|it| it.accepts_within(row, steps))
@@ -436,6 +462,17 @@ pub(crate) fn catalog_index(topic: &Topic, snapshot: &Snapshot) -> Index {
     let index = snapshot.index_of(topic);
     let joins = matches!(topic, Topic::Catalog(catalog::Topic::All));
     if joins { index.max(snapshot.index_of(&mesh::Topic.into())) } else { index }
+}
+
+/// The rows that an answer about the instances of these services may contain. Without names, it is about all services.
+pub(crate) fn visibility_of_services(caller: &Caller, names: &[String]) -> Visibility {
+    let is_readable =
+        |it: &String| Access::Read <= caller.permissions.access(Resource::Service, it.as_bytes());
+    if !names.is_empty() && names.iter().all(is_readable) {
+        caller.visibility_of(&[Resource::Node])
+    } else {
+        caller.visibility_of(&[Resource::Node, Resource::Service])
+    }
 }
 
 /// The node name that stands for the agent that received the request.

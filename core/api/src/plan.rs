@@ -322,6 +322,12 @@ impl Read {
         self.query.may_hide_changes() || lists_changes && self.visibility != Visibility::All
     }
 
+    /// What a blocking query waits for, if its [topic](Query::topic) is much wider than its answer. The next change of the
+    /// answer after `snapshot` touches one of these topics.
+    pub fn narrow_topics(&self, snapshot: &Snapshot) -> Option<Vec<Topic>> {
+        self.query.unpaged().module().narrow_topics(snapshot.reader(&self.visibility))
+    }
+
     /// The [signal](Query::signal) of a blocking query.
     #[inline]
     pub fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {

@@ -54,6 +54,12 @@ impl Rng {
         base + self.up_to(base)
     }
 
+    /// The numbers in `0..len` in random order. Each is drawn when it is taken.
+    pub fn permutation(mut self, len: usize) -> impl Iterator<Item = usize> {
+        let mut rest = Vec::from_iter(0..len);
+        (1..=len as u64).rev().map(move |left| rest.swap_remove(self.below(left) as usize))
+    }
+
     /// Puts `items` into random order (Fisher and Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {

@@ -23,7 +23,7 @@ mod write;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use minicbor::{Decode, Encode};
 use tribune_acl::Needs;
@@ -35,6 +35,7 @@ pub use self::changes::{Changes, NodeState};
 pub(crate) use self::copies::Copies;
 pub use self::copies::copied_len;
 pub use self::definition::Definition;
+pub use self::derived::Critical;
 pub use self::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, aggregate};
 pub use self::instance::OwnedInstance;
 pub use self::item::{Row, RowName};
@@ -158,7 +159,7 @@ pub enum Topic {
     Nodes,
     /// The rows of all services.
     Services,
-    /// The instances of a service, and the rows of their nodes.
+    /// The instances of a service, and the rows of their nodes. A new proxy touches it too, but leaves its index.
     Service(Name),
     /// The instances of a service, the rows of their nodes, and the checks of both.
     Health(Name),
@@ -237,9 +238,13 @@ pub(crate) struct Table {
     /// The checks with each status, by node and id.
     by_status: Shared<[Tree<(Name, Name), ()>; 4]>,
     node_addresses: Tree<(IpAddr, Name), ()>,
+    /// The nodes, by the hash of each pair in their metadata.
+    node_meta: Tree<(u64, Name), ()>,
     service_addresses: Tree<(IpAddr, Name, Name), ()>,
     /// The instances in the service mesh, by their destination, node and id.
     destinations: Tree<(Name, Name, Name), ()>,
+    /// Replaced with each change of a service or a check.
+    critical: Arc<derived::Derived<Critical>>,
 
     changes: Changes,
 }
@@ -269,10 +274,12 @@ struct Group {
     newest_health: Index,
     /// The newest change to a check of an instance.
     newest_check: Index,
-    /// Emptied with each change of `newest_health`.
-    statuses: derived::Derived<derived::StatusRow>,
+    /// `instances` as a list. Emptied with each change of them.
+    positions: derived::List<Position>,
+    /// In the order of `positions`. Emptied with each change of `newest_health`.
+    statuses: derived::List<OnceLock<derived::StatusRow>>,
     /// Emptied with each change of `newest`.
-    tag_samples: derived::Derived<Arc<Service>>,
+    tag_samples: derived::List<Arc<Service>>,
 }
 
 /// The newest changes in the whole catalog.

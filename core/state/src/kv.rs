@@ -13,6 +13,7 @@ mod difference;
 mod entry;
 mod excerpt;
 mod lock;
+pub(crate) mod names;
 mod queue;
 mod tombstones;
 mod tree;

@@ -13,7 +13,8 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
-use crate::catalog::{self, Check, HealthInstance, Name, Status, aggregate, fold};
+use crate::catalog::{self, Check, HealthInstance, Instance, Name, Status, aggregate, fold};
+use crate::format::Format;
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
 use crate::table::{self, Snapshot, Tx};
@@ -164,19 +165,30 @@ impl table::Table for Table {
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
-        let Snapshot { mass_failure: table, catalog, clock, .. } = &mut *tx.state;
-        let before = table.ongoing.clone();
+        let Snapshot { mass_failure: table, catalog, clock, format, .. } = &mut *tx.state;
         match command {
-            Command::Configure(None) => *table = Self::default(),
-            Command::Configure(settings) => table.settings = *settings,
+            Command::Configure(settings) => {
+                table.ongoing.iter().for_each(|it| catalog.touch_health(it.0, &mut tx.effects));
+                match settings {
+                    Some(_) => table.settings = *settings,
+                    None => *table = Self::default(),
+                }
+            }
             Command::Expire => {
-                for (service, _) in before.iter().filter(|it| *it.1 <= *clock) {
+                for (_, service) in table.ends.clone().iter().take_while(|it| it.0.0 <= *clock) {
                     table.end(service);
                     table.failed.remove(service);
+                    catalog.touch_health(service, &mut tx.effects);
+                }
+                // Servers of earlier releases raise these indexes too, and all must have the same state.
+                if *format < Format::THIRD {
+                    table
+                        .ongoing
+                        .iter()
+                        .for_each(|it| catalog.raise_health_index(it.0, &mut tx.effects));
                 }
             }
         }
-        before.iter().for_each(|(service, _)| catalog.touch_health(service, &mut tx.effects));
         Ok(Reply::Done)
     }
 
@@ -203,7 +215,10 @@ impl table::Table for Table {
     }
 
     fn expiry(&self) -> Option<(LeaderTime, Command)> {
-        self.ends.first().map(|((end, _), _)| (*end, Command::Expire))
+        // The mass failures of one second end together.
+        self.ends.first().map(|((end, _), _)| {
+            (LeaderTime(end.0.div_ceil(1_000).saturating_mul(1_000)), Command::Expire)
+        })
     }
 
     fn save(&self, out: &mut dyn FnMut(Record)) {
@@ -296,18 +311,26 @@ impl Snapshot {
 impl<'a> Reader<'a> {
     /// Whether clients get an instance although it is critical. They never get one in maintenance.
     pub fn is_kept(self, it: &HealthInstance<'_>) -> bool {
-        self.mass_failure(&it.service.name).is_some_and(|failure| {
-            failure.keeps
-                && aggregate(it.checks.iter().copied()) == Status::Critical
-                && failure
-                    .failed
-                    .contains_key(&(fold(&it.node.name), it.service.id.as_str().into()))
-        })
+        self.keeps_critical(Instance { node: it.node, service: it.service })
+            && aggregate(it.checks.iter().copied()) == Status::Critical
+    }
+
+    /// The same for an instance that is known to be critical.
+    pub fn keeps_critical(self, it: Instance<'_>) -> bool {
+        let position = || (fold(&it.node.name), it.service.id.as_str().into());
+        self.mass_failure(&it.service.name)
+            .is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
     }
 
     /// The current mass failures, by service. Their topic is [`catalog::Topic::All`].
     pub fn mass_failures(self) -> impl Iterator<Item = MassFailure<'a>> {
         self.state.mass_failure.ongoing.iter().filter_map(move |(it, _)| self.mass_failure(it))
+    }
+
+    /// The names of their services, in lower case.
+    pub fn mass_failure_names(self) -> impl Iterator<Item = &'a str> {
+        let names = self.state.mass_failure.ongoing.iter().map(|it| &**it.0);
+        names.filter(move |it| self.sees(Resource::Service, it))
     }
 
     /// The current mass failure of a service. Its topic is [`catalog::Topic::Health`].

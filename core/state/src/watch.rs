@@ -1,6 +1,6 @@
 //! Blocking queries. Each is an entry in a map and has a deadline. It needs no thread.
 //!
-//! A query waits for one [`Topic`]. Log entries yield [`ChangedTopic`]es, and each wakes exactly the queries
+//! A query waits for its [`Topic`]s. Log entries yield [`ChangedTopic`]es, and each wakes exactly the queries
 //! whose answer it may have changed. Waking a query removes it. The caller evaluates it again, and
 //! answers it or parks it once more.
 
@@ -39,7 +39,7 @@ pub struct Watches {
     by_topic: BTreeMap<Topic, BTreeSet<WatchId>>,
     by_key: BTreeMap<Bytes, BTreeSet<WatchId>>,
     by_prefix: BTreeMap<Bytes, BTreeSet<WatchId>>,
-    parked: BTreeMap<WatchId, (Instant, Option<Topic>)>,
+    parked: BTreeMap<WatchId, (Instant, Vec<Topic>)>,
     /// Invariant: one for each of `parked`.
     deadlines: BTreeSet<(Instant, WatchId)>,
 }
@@ -47,26 +47,29 @@ pub struct Watches {
 impl Watches {
     /// Parks a query until `topic` is touched, or until `deadline`.
     pub fn park(&mut self, id: WatchId, topic: Topic, deadline: Instant) {
-        let set = if let Topic::Kv(kv::Topic::Key(key)) = &topic {
-            self.by_key.entry(key.clone()).or_default()
-        } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = &topic {
-            self.by_prefix.entry(prefix.clone()).or_default()
-        } else {
-            self.by_topic.entry(topic.clone()).or_default()
-        };
-        set.insert(id);
-        self.insert(id, Some(topic), deadline);
+        self.park_for_any(id, vec![topic], deadline);
+    }
+
+    /// Parks a query until one of `topics` is touched, or until `deadline`. At most one of them is about keys.
+    pub fn park_for_any(&mut self, id: WatchId, topics: Vec<Topic>, deadline: Instant) {
+        for topic in &topics {
+            let set = if let Topic::Kv(kv::Topic::Key(key)) = topic {
+                self.by_key.entry(key.clone()).or_default()
+            } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = topic {
+                self.by_prefix.entry(prefix.clone()).or_default()
+            } else {
+                self.by_topic.entry(topic.clone()).or_default()
+            };
+            set.insert(id);
+        }
+        self.deadlines.insert((deadline, id));
+        let before = self.parked.insert(id, (deadline, topics));
+        assert!(before.is_none(), "{id:?} is already parked");
     }
 
     /// Parks a query until `deadline`. No change wakes it.
     pub fn pause(&mut self, id: WatchId, deadline: Instant) {
-        self.insert(id, None, deadline);
-    }
-
-    fn insert(&mut self, id: WatchId, topic: Option<Topic>, deadline: Instant) {
-        self.deadlines.insert((deadline, id));
-        let before = self.parked.insert(id, (deadline, topic));
-        assert!(before.is_none(), "{id:?} is already parked");
+        self.park_for_any(id, Vec::new(), deadline);
     }
 
     /// Removes the queries that a change wakes, and returns them in a fixed order.
@@ -84,25 +87,22 @@ impl Watches {
             }
             ChangedTopic::Tree(tree) => self.touch_tree(tree, &mut woken),
         }
-        for id in &woken {
-            let (deadline, _) =
-                self.parked.remove(id).expect("the sets contain parked queries only");
-            self.deadlines.remove(&(deadline, *id));
-        }
+        woken.iter().for_each(|it| self.cancel(*it));
         woken
     }
 
     /// Removes a query, if it is parked.
     pub fn cancel(&mut self, id: WatchId) {
-        let Some((deadline, topic)) = self.parked.remove(&id) else { return };
+        let Some((deadline, topics)) = self.parked.remove(&id) else { return };
         self.deadlines.remove(&(deadline, id));
-        let Some(topic) = topic else { return };
-        if let Topic::Kv(kv::Topic::Key(key)) = &topic {
-            remove_id(&mut self.by_key, key, id);
-        } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = &topic {
-            remove_id(&mut self.by_prefix, prefix, id);
-        } else {
-            remove_id(&mut self.by_topic, &topic, id);
+        for topic in topics {
+            if let Topic::Kv(kv::Topic::Key(key)) = &topic {
+                remove_id(&mut self.by_key, key, id);
+            } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = &topic {
+                remove_id(&mut self.by_prefix, prefix, id);
+            } else {
+                remove_id(&mut self.by_topic, &topic, id);
+            }
         }
     }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use tribune_api::coordinate::Coordinates;
-use tribune_api::plan::{Context, Query, Selection};
+use tribune_api::plan::{Context, Query, Read, Selection};
 use tribune_api::{catalog, health};
 use tribune_base::id::Index;
-use tribune_state::ChangedTopic;
+use tribune_state::{ChangedTopic, Topic};
 
 use super::Report;
 use super::matching::words;
@@ -21,7 +21,7 @@ pub(crate) struct Views {
     coordinates: Coordinates,
     queries: Vec<Query>,
     /// The last index and a hash of the last result, by the position of the query in `queries`.
-    last: BTreeMap<usize, (Index, u64)>,
+    last: BTreeMap<usize, (Index, u64, Vec<Topic>)>,
 }
 
 impl Views {
@@ -42,7 +42,9 @@ impl Views {
             let answer =
                 query.evaluate(committed.state.all(), &self.coordinates, &self.context, false);
             let hash = words(&answer.body);
-            let Some((index, before)) = self.last.insert(n, (answer.index, hash)) else { continue };
+            let topics = Read::new(query.clone()).narrow_topics(&committed.state);
+            let now = (answer.index, hash, topics.unwrap_or_else(|| vec![query.topic()]));
+            let Some((index, before, topics)) = self.last.insert(n, now) else { continue };
             if before == hash {
                 continue;
             }
@@ -53,11 +55,10 @@ impl Views {
                     committed.id, answer.index
                 )
             });
-            let topic = query.topic();
             let woken = committed
                 .touched
                 .iter()
-                .any(|it| matches!(it, ChangedTopic::Topic(it) if *it == topic));
+                .any(|it| matches!(it, ChangedTopic::Topic(it) if topics.contains(it)));
             report.require(woken, "CH-6", || {
                 format!(
                     "{}: the result of {query:?} changed, but its topic is not woken",

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use tribune_base::rng::Rng;
 use tribune_state::catalog::SERVERS_SERVICE;
 use tribune_state::excerpt::Subject;
-use tribune_state::mesh::Route;
-use tribune_state::{Node, OwnedInstance, Reader, Snapshot};
+use tribune_state::{Node, Reader, Snapshot};
 
 use super::host::{self, Target};
 use super::lookup::Candidate;
@@ -174,12 +173,6 @@ fn below(
     answer: &mut Answer,
 ) -> bool {
     let known = parsed.datacenter.is_none_or(|it| it == zone.config.datacenter);
-    let of_service = |service, route, tag, rng: &mut Rng, answer: &mut Answer| {
-        let mut candidates = lookup::candidates(zone.snapshot, zone.config, service, route, tag);
-        rng.shuffle(&mut candidates);
-        let ttl = zone.config.service_ttl.of(service);
-        of_candidates(zone, question, name, &candidates, ttl, rng, answer)
-    };
     match parsed.lookup {
         // The name contains the address, so the datacenter does not matter.
         Lookup::Address(address) => {
@@ -196,9 +189,25 @@ fn below(
         Lookup::Apex | Lookup::Inner => true,
         Lookup::Location { .. } if !matches!(question.kind, RecordKind::Srv) => false,
         Lookup::Service { name: service, tag } | Lookup::Location { name: service, tag } => {
-            of_service(service, Route::Direct, tag, rng, answer)
+            let drawn = zone.snapshot.draw_statuses(service, rng.draw());
+            let candidates = &mut lookup::usable(drawn, zone.snapshot, zone.config, tag);
+            of_candidates(
+                zone,
+                question,
+                name,
+                candidates,
+                zone.config.service_ttl.of(service),
+                rng,
+                answer,
+            )
         }
-        Lookup::Mesh(service, route) => of_service(service, route, None, rng, answer),
+        Lookup::Mesh(service, route) => {
+            let mut candidates =
+                lookup::candidates(zone.snapshot, zone.config, service, route, None);
+            rng.shuffle(&mut candidates);
+            let ttl = zone.config.service_ttl.of(service);
+            of_candidates(zone, question, name, &mut candidates.into_iter(), ttl, rng, answer)
+        }
         Lookup::PreparedQuery(query) => of_query(zone, question, name, query, rng, answer),
         Lookup::Node(name) => {
             let (_, node) = zone.snapshot.node(name);
@@ -216,11 +225,13 @@ fn of_candidates(
     zone: &Zone<'_>,
     question: &Question<'_>,
     name: &str,
-    candidates: &[Candidate<'_>],
+    candidates: &mut dyn Iterator<Item = Candidate<'_>>,
     ttl: u32,
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
+    let candidates = &mut candidates.peekable();
+    let exists = candidates.peek().is_some();
     match question.kind {
         RecordKind::A | RecordKind::Aaaa | RecordKind::Any | RecordKind::Cname => {
             service::addresses(zone, question, name, candidates, ttl, answer);
@@ -233,7 +244,7 @@ fn of_candidates(
         | RecordKind::Txt
         | RecordKind::Other => {}
     }
-    !candidates.is_empty()
+    exists
 }
 
 /// Adds the records of the instances that a prepared query selects. Returns whether there is an
@@ -247,11 +258,10 @@ fn of_query(
     answer: &mut Answer,
 ) -> bool {
     if let Some(found) = question.found {
-        let instances: Vec<_> = found.instances.iter().map(OwnedInstance::borrow).collect();
-        let candidates: Vec<_> = instances.iter().map(Candidate::of).collect();
+        let candidates = &mut found.instances.iter().map(|it| Candidate::of(&it.borrow()));
         let zone = &Zone { datacenter: &found.datacenter, ..*zone };
         let ttl = query_ttl(zone, &found.service, &found.ttl);
-        return of_candidates(zone, question, name, &candidates, ttl, rng, answer);
+        return of_candidates(zone, question, name, candidates, ttl, rng, answer);
     }
     let Ok(resolved) = Resolved::find(zone.snapshot, query) else { return false };
     let found = resolved.query();
@@ -270,10 +280,10 @@ fn of_query(
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }
-    let instances = execution.instances(found, zone.snapshot, zone.coordinates);
-    let candidates: Vec<_> = instances.iter().map(Candidate::of).collect();
+    let instances = execution.draw(found, zone.snapshot, zone.coordinates);
+    let candidates = &mut instances.map(|it| Candidate::of(&it));
     let ttl = query_ttl(zone, &found.service.service, &found.dns_ttl);
-    of_candidates(zone, question, name, &candidates, ttl, rng, answer)
+    of_candidates(zone, question, name, candidates, ttl, rng, answer)
 }
 
 /// How long clients may cache the instances of a prepared query. If the query does not say, the

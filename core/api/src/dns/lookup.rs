@@ -26,26 +26,29 @@ pub(super) fn candidates<'a>(
     route: Route,
     tag: Option<&str>,
 ) -> Vec<Candidate<'a>> {
-    let is_wanted = |it: &Candidate<'_>| {
-        is_usable(it.status, config)
-            && tag.is_none_or(|tag| it.service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)))
-    };
-    if route == Route::Direct && snapshot.mass_failure(service).is_none() {
-        let all = snapshot
-            .statuses(service)
-            .map(|(Instance { node, service }, status)| Candidate { node, service, status });
-        return all.filter(is_wanted).collect();
+    if route == Route::Direct {
+        return usable(snapshot.statuses(service), snapshot, config, tag).collect();
     }
-    let instances = snapshot.routed(service, route);
-    let candidates = instances.iter().map(|it| {
-        let candidate = Candidate::of(it);
-        if snapshot.is_kept(it) {
-            Candidate { status: Status::Passing, ..candidate }
-        } else {
-            candidate
-        }
-    });
-    candidates.filter(is_wanted).collect()
+    let all = snapshot.routed(service, route).into_iter().map(
+        |HealthInstance { node, service, checks }| (Instance { node, service }, aggregate(checks)),
+    );
+    usable(all, snapshot, config, tag).collect()
+}
+
+/// Those of `instances` that clients may use.
+pub(super) fn usable<'a>(
+    instances: impl Iterator<Item = (Instance<'a>, Status)>,
+    snapshot: Reader<'a>,
+    config: &Config,
+    tag: Option<&str>,
+) -> impl Iterator<Item = Candidate<'a>> {
+    instances.filter_map(move |(it @ Instance { node, service }, status)| {
+        let has_tag =
+            tag.is_none_or(|tag| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)));
+        let is_kept = status == Status::Critical && snapshot.keeps_critical(it);
+        let status = if is_kept { Status::Passing } else { status };
+        (has_tag && is_usable(status, config)).then_some(Candidate { node, service, status })
+    })
 }
 
 fn is_usable(status: Status, config: &Config) -> bool {

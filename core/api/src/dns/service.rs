@@ -20,7 +20,7 @@ pub(super) fn addresses(
     zone: &Zone<'_>,
     question: &Question<'_>,
     name: &str,
-    candidates: &[Candidate<'_>],
+    candidates: &mut dyn Iterator<Item = Candidate<'_>>,
     ttl: u32,
     answer: &mut Answer,
 ) {
@@ -31,7 +31,7 @@ pub(super) fn addresses(
     let mut seen: BTreeSet<IpAddr> = BTreeSet::new();
     let mut elsewhere = None;
     for candidate in candidates {
-        match registered(candidate, question.kind, name, zone.config.wan_addresses) {
+        match registered(&candidate, question.kind, name, zone.config.wan_addresses) {
             (Target::Host(host), _) => elsewhere = elsewhere.or(Some(host)),
             (Target::Ip(address), _) if !host::wanted(question.kind, address) => {}
             (Target::Ip(address), _) if seen.contains(&address) => {}
@@ -59,7 +59,7 @@ pub(super) fn hosts(
     zone: &Zone<'_>,
     question: &Question<'_>,
     name: &str,
-    candidates: &[Candidate<'_>],
+    candidates: &mut dyn Iterator<Item = Candidate<'_>>,
     ttl: u32,
     rng: &mut Rng,
     answer: &mut Answer,
@@ -80,8 +80,8 @@ pub(super) fn hosts(
         seen.insert(key);
 
         let (address, is_node) =
-            registered(candidate, RecordKind::Srv, name, zone.config.wan_addresses);
-        let (target, port) = host_and_port(zone, candidate, (address, is_node));
+            registered(&candidate, RecordKind::Srv, name, zone.config.wan_addresses);
+        let (target, port) = host_and_port(zone, &candidate, (address, is_node));
         let rows = &mut answer.additionals;
         // Several instances can have the same host.
         if named.insert(target.clone()) {

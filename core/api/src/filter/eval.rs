@@ -14,6 +14,13 @@ impl Expression {
         match self {
             Self::Or(operands) => first(operands, true),
             Self::And(operands) => first(operands, false),
+            Self::OfServices { selector, names, rest } => {
+                let name = row.field(selector)?.text()?.to_ascii_lowercase();
+                if names.binary_search(&name).is_err() {
+                    return Some(false);
+                }
+                rest.as_ref().map_or(Some(true), |it| it.holds(row, steps))
+            }
             Self::Not(operand) => operand.holds(row, steps).map(|it| !it),
             Self::Match { selector, test } => {
                 steps.take(8 + 2 * row.parsed_len(selector)).then_some(())?;
@@ -29,6 +36,7 @@ impl Expression {
             Self::Or(operands) | Self::And(operands) => {
                 operands.iter().try_for_each(|it| it.check(sample))
             }
+            Self::OfServices { rest, .. } => rest.iter().try_for_each(|it| it.check(sample)),
             Self::Not(operand) => operand.check(sample),
             Self::Match { selector, test } => {
                 let invalid = || FilterError::Selector(selector.join("."));

@@ -82,7 +82,16 @@ enum Expression {
     Or(Vec<Self>),
     And(Vec<Self>),
     Not(Box<Self>),
-    Match { selector: Vec<String>, test: Test },
+    Match {
+        selector: Vec<String>,
+        test: Test,
+    },
+    /// The row is an instance of one of these services, and fulfils the rest. The names are sorted, and in lower case.
+    OfServices {
+        selector: Vec<String>,
+        names: Vec<String>,
+        rest: Option<Arc<Self>>,
+    },
 }
 
 /// A condition on the value of a field.
@@ -107,6 +116,19 @@ impl Filter {
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         let expression = Arc::new(parse::parse(text)?);
         Ok(Self { text: text.to_owned(), expression })
+    }
+
+    /// Restricts a filter to the services with these names, which are sorted and in lower case. `field` has the name in a row.
+    pub(crate) fn of_services(names: Vec<String>, field: &str, rest: Option<Self>) -> Self {
+        let text = format!("{names:?} {}", rest.as_ref().map_or("", |it| &it.text));
+        let (selector, rest) =
+            (field.split('.').map(str::to_owned).collect(), rest.map(|it| it.expression));
+        Self { text, expression: Arc::new(Expression::OfServices { selector, names, rest }) }
+    }
+
+    /// The services to which the filter is restricted, if any.
+    pub(crate) fn services(&self) -> &[String] {
+        if let Expression::OfServices { names, .. } = &*self.expression { names } else { &[] }
     }
 
     /// Checks that the rows have the fields of this filter, and that the operators suit them.

@@ -6,19 +6,22 @@ pub(crate) mod place;
 pub(crate) mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use tribune_acl::{Caller, Resource, Visibility};
 use tribune_base::id::Index;
-use tribune_state::catalog::{Command, Topic};
-use tribune_state::mesh::Route;
+use tribune_state::catalog::{Command, Name, Topic};
+use tribune_state::mesh::{self, Route};
 use tribune_state::{
-    self as state, Instance, Node, NodeServices, Service, ServiceAddress, Snapshot, Weights,
+    self as state, Instance, Node, NodeServices, Reader, Service, ServiceAddress, Snapshot, Weights,
 };
 
 use self::place::{locality, ports, socket_path};
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
-use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
+use crate::evaluate::{
+    Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
+};
 use crate::filter::Rows;
 use crate::plan::{Plan, StatusCall, WriteAnswer};
 use crate::wan::{self, Translate, Translated};
@@ -99,7 +102,28 @@ impl Evaluate for Query {
         }
     }
 
+    fn narrow_topics(&self, rows: Reader<'_>) -> Option<Vec<state::Topic>> {
+        (self.topic() == Topic::All.into()).then(|| match self {
+            Self::Nodes(_) | Self::Services(_) => WITHOUT_CHECKS.map(Into::into).into(),
+            Self::Gateway(_) => vec![Topic::Services.into(), mesh::Topic.into()],
+            Self::Service { service, selection, .. } => {
+                rows.topics_of_route(service, selection.route)
+            }
+            Self::Node { node, .. } | Self::NodeServices { node, .. } => {
+                let found = rows.resolve_node(node);
+                // A name takes precedence, while any node can come to match an id.
+                let is_named = found.is_some_and(|it| it.name.eq_ignore_ascii_case(node));
+                let own = found.map(|it| Topic::node_services(&it.name));
+                own.into_iter().chain((!is_named).then_some(Topic::Nodes)).map(Into::into).collect()
+            }
+        })
+    }
+
     fn index(&self, snapshot: &Snapshot) -> Index {
+        if matches!(self, Self::Services(_)) && self.topic() == Topic::All.into() {
+            let [nodes, services] = WITHOUT_CHECKS.map(|it| snapshot.index_of(&it.into()));
+            return nodes.max(services);
+        }
         catalog_index(&self.topic(), snapshot)
     }
 
@@ -113,7 +137,16 @@ impl Evaluate for Query {
     }
 
     fn visibility(&self, caller: &Caller) -> Visibility {
-        caller.visibility_of(&[Resource::Node, Resource::Service])
+        if let Self::Service {
+            service, selection: Selection { route: Route::Direct, .. }, ..
+        } = self
+        {
+            visibility_of_services(caller, slice::from_ref(service))
+        } else if let Self::Nodes(_) = self {
+            caller.visibility_of(&[Resource::Node])
+        } else {
+            visibility_of_services(caller, &[])
+        }
     }
 
     fn selection(&self) -> Option<&Selection> {
@@ -130,9 +163,8 @@ impl Evaluate for Query {
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let json = match self {
             Self::Nodes(selection) => {
-                let nodes = cx.snapshot.nodes_from(cx.page.position().0);
-                let nodes =
-                    nodes.filter(|it| selection.has_node(it) && selection.accepts(*it, cx.steps));
+                let nodes = selection.nodes(cx.snapshot, cx.page.position().0);
+                let nodes = nodes.filter(|it| selection.accepts(*it, cx.steps));
                 let rows = nodes.map(|row| Translated { row, wan: selection.wan_addresses });
                 return selection.render(rows, cx, |it| [&it.row.name, "", ""]);
             }
@@ -156,6 +188,9 @@ impl Evaluate for Query {
         Ok(json.into())
     }
 }
+
+/// What a list of services with a filter depends on.
+const WITHOUT_CHECKS: [Topic; 2] = [Topic::Nodes, Topic::Services];
 
 object! { Node, it =>
     "ID": Or(it.id, r#""""#),
@@ -266,7 +301,7 @@ fn deregister(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 /// The topic of a node that is given by its name, its id, or the beginning of its id. Only the
-/// state knows which of them the text is, so a text that could be an id waits for any change of the
+/// state knows which of them the text is, so a text that could be an id has the index of the whole
 /// catalog.
 fn node_topic(text: &str) -> Topic {
     let could_be_id =
@@ -300,8 +335,7 @@ fn services<'a>(
 ) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
     let snapshot = cx.snapshot;
     let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    let (_, nodes) = snapshot.nodes();
-    for node in nodes.filter(|it| selection.has_node(it)) {
+    for node in selection.nodes(snapshot, Name::default()) {
         let (_, found) = snapshot.node_services(&node.name);
         let found = found.into_iter().flat_map(|it| it.services);
         for service in

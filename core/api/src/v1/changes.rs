@@ -25,17 +25,19 @@
 //! again, and continues from the index of that answer, as the stream does by itself. The same happens
 //! if the changes of one log entry exceed the limit for answers.
 
+use std::slice;
+
 use bytes::Bytes;
-use tribune_acl::Needs;
+use tribune_acl::{Caller, Needs, Visibility};
 use tribune_base::id::Index;
 use tribune_state::catalog::{self, NodeState};
 use tribune_state::change_log::{BeforeAfter, Change, ChangeLog};
 use tribune_state::{HealthInstance, Instance, Node, Reader, Snapshot, Topic, kv};
 
-use crate::ask::Ask;
+use crate::ask::{Ask, distinct};
 use crate::endpoint::{self, Endpoint};
-use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
-use crate::filter::Rows;
+use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, visibility_of_services};
+use crate::filter::{Filter, Rows};
 use crate::limits::{Limit, Steps};
 use crate::plan::{Consistency, Context, Plan, Read};
 use crate::v1::catalog::has_tags;
@@ -93,6 +95,18 @@ pub enum Form {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         self.rows.topic()
+    }
+
+    fn narrow_topics(&self, _: Reader<'_>) -> Option<Vec<Topic>> {
+        let topics = self.rows.services()?.iter().map(|it| catalog::Topic::health(it).into());
+        Some(Vec::from_iter(topics))
+            .filter(|it| !it.is_empty() && self.topic() == catalog::Topic::All.into())
+    }
+
+    fn visibility(&self, caller: &Caller) -> Visibility {
+        self.rows
+            .services()
+            .map_or_else(|| caller.visibility(), |it| visibility_of_services(caller, it))
     }
 
     fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
@@ -238,6 +252,16 @@ impl Followed {
             Self::Services { name, .. } => Catalog::service(name).into(),
             Self::Health { name, .. } => Catalog::health(name).into(),
         }
+    }
+
+    /// The names of the services, if the rows are instances. No name stands for all.
+    fn services(&self) -> Option<&[String]> {
+        let (Self::Services { name, selection, .. } | Self::Health { name, selection, .. }) = self
+        else {
+            return None;
+        };
+        let listed = selection.filter.as_ref().map(Filter::services).unwrap_or_default();
+        Some(if name.is_empty() { listed } else { slice::from_ref(name) })
     }
 
     /// Whether there is a change after `known`. This looks at the newest ones first, because a query is
@@ -439,11 +463,12 @@ fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
         b"kv" => Followed::Keys { prefix, exact: ask.has("exact") },
         b"nodes" => Followed::Nodes { name, selection: ask.selection(Rows::Nodes)? },
         b"services" => {
-            let (tags, selection) = (ask.tags(), ask.selection(Rows::Instances)?);
+            let (tags, selection) = (ask.tags(), instances(ask, Rows::Instances, "ServiceName")?);
             Followed::Services { name, tags, selection }
         }
         b"health" => {
-            let (tags, selection) = (ask.tags(), ask.selection(Rows::HealthInstances)?);
+            let (tags, selection) =
+                (ask.tags(), instances(ask, Rows::HealthInstances, "Service.Service")?);
             Followed::Health { name, tags, passing: health::passing(ask)?, selection }
         }
         _ => return Err(Error::UnknownPath),
@@ -466,6 +491,22 @@ fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
         (plan, _) => plan,
     })
 }
+
+/// Which instances the client wants. `field` has the name of the service in these rows.
+fn instances(ask: &Ask<'_>, rows: Rows, field: &str) -> Result<Selection, Error> {
+    let mut selection = ask.selection(rows)?;
+    let names = distinct(
+        ask.params("only-service").filter(|it| !it.is_empty()).map(str::to_ascii_lowercase),
+    );
+    SERVICES.check("The request", names.len())?;
+    if !names.is_empty() {
+        selection.filter = Some(Filter::of_services(names, field, selection.filter));
+    }
+    Ok(selection)
+}
+
+/// A stream waits for a topic of each.
+const SERVICES: Limit = Limit::fixed(128, "services");
 
 /// The parameter with which a stream continues.
 const MORE: &str = "stream=more";

@@ -95,7 +95,7 @@ impl Query {
         let (mut list, mut steps) = (Json::with_capacity(ANSWER_LEN), 0);
         list.raw(r#"{"flags":"#);
         let start = list.len();
-        for key in kv::names(cx.snapshot, &self.key, b"/", b"") {
+        for key in cx.snapshot.kv_names(&self.key, b"/", b"") {
             steps += key.len() + FLAG_STEPS;
             if let Some(entry) = cx.snapshot.kv_get(key).1.filter(|_| !key.ends_with(b"/")) {
                 let name = &key[self.key.len()..];

@@ -1,13 +1,17 @@
 //! `/v1/health/*`: checks, and the instances of services with their checks.
 
-use tribune_acl::{Caller, Resource, Visibility};
+use std::slice;
+
+use tribune_acl::{Caller, Visibility};
 use tribune_base::id::Index;
 use tribune_state::mesh::Route;
-use tribune_state::{Check, HealthInstance, Snapshot, Status, Topic, catalog};
+use tribune_state::{Check, HealthInstance, Reader, Snapshot, Status, Topic, catalog};
 
 use crate::ask::{self, Ask};
 use crate::endpoint::Endpoint;
-use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
+use crate::evaluate::{
+    Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
+};
 use crate::filter::Rows;
 use crate::limits::Steps;
 use crate::plan::Plan;
@@ -89,6 +93,11 @@ impl Evaluate for Query {
         }
     }
 
+    fn narrow_topics(&self, rows: Reader<'_>) -> Option<Vec<Topic>> {
+        let Self::Service { service, selection, .. } = self else { return None };
+        (selection.route != Route::Direct).then(|| rows.topics_of_route(service, selection.route))
+    }
+
     fn index(&self, snapshot: &Snapshot) -> Index {
         catalog_index(&self.topic(), snapshot)
     }
@@ -103,7 +112,14 @@ impl Evaluate for Query {
     }
 
     fn visibility(&self, caller: &Caller) -> Visibility {
-        caller.visibility_of(&[Resource::Node, Resource::Service])
+        let names = match self {
+            Self::Service {
+                service, selection: Selection { route: Route::Direct, .. }, ..
+            }
+            | Self::OfService { service, .. } => slice::from_ref(service),
+            Self::Service { .. } | Self::OfNode { .. } | Self::InState { .. } => &[],
+        };
+        visibility_of_services(caller, names)
     }
 
     fn selection(&self) -> Option<&Selection> {
@@ -128,7 +144,15 @@ impl Evaluate for Query {
                 checks(&mut cx.snapshot.node_checks(node).1.into_iter(), by_id, selection, cx)
             }
             Self::InState { state, selection } => {
-                let all = cx.snapshot.checks_from(counted_as(state), cx.page.position());
+                let (status, from) = (counted_as(state), cx.page.position());
+                let all: &mut dyn Iterator<Item = _> =
+                    match selection.indexed_nodes(cx.snapshot, from.0.clone()) {
+                        // The failing checks are usually fewer than those of the nodes.
+                        Some(nodes) if status.is_none_or(|it| it == Status::Passing) => {
+                            &mut nodes.flat_map(|it| cx.snapshot.node_checks(&it.name).1)
+                        }
+                        Some(_) | None => &mut cx.snapshot.checks_from(status, from),
+                    };
                 checks(
                     &mut all.filter(|it| state == ANY || it.status_word() == state),
                     by_id,

@@ -7,9 +7,8 @@ use tribune_acl::{Access, Caller, Needs, Resource, Visibility};
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
-use tribune_base::tree::prefix_end;
 use tribune_state::kv::{self, Command, Entry};
-use tribune_state::{Reader, Snapshot, Topic};
+use tribune_state::{Snapshot, Topic};
 
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -105,7 +104,7 @@ impl Evaluate for Query {
             }
             Self::Names { prefix, separator } => {
                 let after = cx.page.after;
-                let names = names(cx.snapshot, prefix, separator, after);
+                let names = cx.snapshot.kv_names(prefix, separator, after);
                 let mut names = names.skip_while(|it| *it <= after).map(Text).peekable();
                 if names.peek().is_none() && after.is_empty() && !prefix.is_empty() {
                     return Ok(Answer::absent());
@@ -288,47 +287,5 @@ fn refuse_conflicts(ask: &Ask<'_>, names: &[&str]) -> Result<(), Error> {
     Err(Error::bad(format!("Conflicting flags: {}", ask.sorted_params())))
 }
 
-/// The names under `prefix`, from the key `from` on. Of the keys in a folder, it reads only the first one.
-pub(crate) fn names<'a>(
-    rows: Reader<'a>,
-    prefix: &'a [u8],
-    separator: &'a [u8],
-    from: &[u8],
-) -> impl Iterator<Item = &'a [u8]> {
-    let mut keys = Some(rows.kv_from(prefix, from.max(prefix)));
-    std::iter::from_fn(move || {
-        let name = cut(keys.as_mut()?.next()?.0, prefix.len(), separator);
-        if !separator.is_empty() && name[prefix.len()..].ends_with(separator) {
-            keys = prefix_end(name).map(|end| rows.kv_from(prefix, &end));
-        }
-        Some(name)
-    })
-}
-
-/// `key` up to and including the first `separator` after `start`; all of it if there is none.
-fn cut<'a>(key: &'a [u8], start: usize, separator: &[u8]) -> &'a [u8] {
-    if separator.is_empty() {
-        return key;
-    }
-    let at = key[start..].windows(separator.len()).position(|it| it == separator);
-    at.map_or(key, |at| &key[..start + at + separator.len()])
-}
-
 /// The shortest TTL of a key.
 const TTL_MIN: Duration = Duration::from_secs(1);
-
-#[test]
-fn a_name_ends_after_the_first_separator_behind_the_prefix() {
-    let cases = [
-        ("a/b/c", 0, "/", "a/"),
-        ("a/b/c", 2, "/", "a/b/"),
-        ("a/b/c", 1, "/", "a/"),
-        ("a/b/c", 4, "/", "a/b/c"),
-        ("a::b", 0, "::", "a::"),
-        ("a/b", 0, "", "a/b"),
-        ("a", 1, "/", "a"),
-    ];
-    for (key, start, separator, want) in cases {
-        assert_eq!(cut(key.as_bytes(), start, separator.as_bytes()), want.as_bytes(), "{key}");
-    }
-}

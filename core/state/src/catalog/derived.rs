@@ -1,33 +1,100 @@
-//! What frequent reads derive from all instances of a service: their statuses for DNS, and their tags for the list
-//! of services. The first reader after a change of the service derives them, and later ones reuse the result.
+//! What frequent reads derive from many rows: the statuses of instances for DNS, their tags for the list of services, and
+//! the numbers of failures for each web page. The first reader after a change derives what it needs, and later ones reuse it.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use tribune_acl::Resource;
+use tribune_base::rng::Rng;
+use tribune_base::visits::counted;
 
-use super::{Entry, Group, Instance, Node, Service, Status, Table, aggregate, fold};
+use super::{
+    Entry, Group, HealthInstance, Instance, Node, Position, Service, Status, Table, aggregate, fold,
+};
 use crate::reader::Reader;
 
-/// Rows that are derived from a group, if a reader has needed them. They are no part of the state's value.
+/// What is derived from rows, if a reader has needed it. It is no part of the state's value.
 #[derive(Clone)]
-pub(super) struct Derived<T>(OnceLock<Arc<[T]>>);
+pub(super) struct Derived<T>(OnceLock<T>);
+
+pub(super) type List<T> = Derived<Arc<[T]>>;
 
 /// An instance with its status.
 pub(super) type StatusRow = (Arc<Node>, Arc<Service>, Status);
 
+/// How much of the catalog has failed. Maintenance is no failure.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Critical {
+    /// The number of services with a critical instance.
+    pub services: usize,
+    /// The number of nodes with a critical check, also of a service.
+    pub nodes: usize,
+}
+
 impl<'a> Reader<'a> {
     /// The instances of a service, by node and id, each with the worst status of its checks and those of its node.
     pub fn statuses(self, service: &str) -> impl Iterator<Item = (Instance<'a>, Status)> {
-        let catalog = &self.state.catalog;
-        let group = catalog.groups.get(&fold(service));
-        let rows = group.map(|it| &**it.statuses.0.get_or_init(|| catalog.statuses(it)));
-        rows.unwrap_or_default().iter().filter_map(move |(node, service, status)| {
-            let is_visible = self.sees(Resource::Service, &service.name)
-                && self.sees(Resource::Node, &node.name);
-            is_visible.then_some((Instance { node, service }, *status))
-        })
+        let group = self.state.catalog.groups.get(&fold(service));
+        (0..group.map_or(0, |it| it.instances.len())).filter_map(move |n| self.status(group?, n))
+    }
+
+    /// The same in random order. Only the instances that are taken are read.
+    pub fn draw_statuses(
+        self,
+        service: &str,
+        seed: u64,
+    ) -> impl Iterator<Item = (Instance<'a>, Status)> {
+        let group = self.state.catalog.groups.get(&fold(service));
+        let order = Rng::new(seed).permutation(group.map_or(0, |it| it.instances.len()));
+        order.filter_map(move |n| self.status(group?, n))
+    }
+
+    /// Adds its checks to an instance of this state.
+    pub fn health_of(self, instance: Instance<'a>) -> Option<HealthInstance<'a>> {
+        Some(self.entry(&instance.node.name)?.health(instance.service))
+    }
+
+    fn status(self, group: &'a Group, number: usize) -> Option<(Instance<'a>, Status)> {
+        let rows = group
+            .statuses
+            .0
+            .get_or_init(|| (0..group.instances.len()).map(|_| OnceLock::new()).collect());
+        let (node, service, status) = counted(&rows[number]).get_or_init(|| {
+            let positions = group
+                .positions
+                .0
+                .get_or_init(|| group.instances.iter().map(|it| it.0.clone()).collect());
+            let instance = self.state.catalog.instance(&positions[number]);
+            let (entry, service) = instance.expect("a group has only existing instances");
+            (Arc::clone(&entry.node), Arc::clone(service), aggregate(entry.health(service).checks))
+        });
+        let is_visible =
+            self.sees(Resource::Service, &service.name) && self.sees(Resource::Node, &node.name);
+        is_visible.then_some((Instance { node, service }, *status))
+    }
+
+    /// How much of the catalog has failed.
+    pub fn critical(self) -> Critical {
+        if self.permissions().reads_all(&[Resource::Node, Resource::Service]) {
+            *self.state.catalog.critical.0.get_or_init(|| self.count_critical())
+        } else {
+            self.count_critical()
+        }
+    }
+
+    fn count_critical(self) -> Critical {
+        let checks = self.checks_from(Some(Status::Critical), Position::default());
+        let nodes: BTreeSet<_> =
+            checks.filter(|it| aggregate([*it]) == Status::Critical).map(|it| &it.node).collect();
+        let entries = nodes.iter().filter_map(|it| self.entry(it));
+        let instances =
+            entries.flat_map(|entry| entry.services.values().map(|it| entry.health(it)));
+        let failed =
+            instances.filter(|it| aggregate(it.checks.iter().copied()) == Status::Critical);
+        let names =
+            failed.map(|it| &*it.service.name).filter(|it| self.sees(Resource::Service, it));
+        Critical { services: names.map(fold).collect::<BTreeSet<_>>().len(), nodes: nodes.len() }
     }
 }
 
@@ -38,13 +105,6 @@ impl Table {
             let (services, mut seen) = (self.instances_of(group).map(|it| it.1), BTreeSet::new());
             services.filter(|&it| seen.insert((&it.name, &it.tags))).cloned().collect()
         })
-    }
-
-    fn statuses(&self, group: &Group) -> Arc<[StatusRow]> {
-        let rows = self.instances_of(group).map(|(entry, service)| {
-            (Arc::clone(&entry.node), Arc::clone(service), aggregate(entry.health(service).checks))
-        });
-        rows.collect()
     }
 
     fn instances_of(&self, group: &Group) -> impl Iterator<Item = (&Entry, &Arc<Service>)> {
@@ -75,7 +135,7 @@ impl<T> fmt::Debug for Derived<T> {
 #[cfg(test)]
 proptest::proptest! {
     #[test]
-    fn the_list_of_services_follows_each_change(
+    fn what_is_derived_follows_each_change(
         entries in proptest::collection::vec(crate::script::entry(), 0..40),
     ) {
         let mut store = crate::Store::default();
@@ -85,7 +145,14 @@ proptest::proptest! {
             for service in store.view().catalog.nodes.values().flat_map(|it| it.services.values()) {
                 scanned.entry(&service.name).or_default().extend(service.tags.iter().map(String::as_str));
             }
-            assert_eq!(store.view().all().services().1, scanned);
+            let rows = store.view().all();
+            assert_eq!(rows.services().1, scanned);
+            assert_eq!(rows.critical(), rows.count_critical());
+            for name in scanned.keys() {
+                let instances = rows.health_service(name).1.into_iter();
+                let want = instances.map(|it| (it.node, it.service, aggregate(it.checks)));
+                assert!(rows.statuses(name).map(|(it, status)| (it.node, it.service, status)).eq(want));
+            }
         }
     }
 }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use tribune_base::id::Index;
-use tribune_base::tree::Tree;
 
 use super::{
     Check, Entry, Group, HealthInstance, Name, Node, OwnedInstance, Position, SERF_HEALTH, Status,
@@ -13,11 +12,18 @@ use super::{
 use crate::size;
 
 impl Group {
-    /// The instances, for a change. What was derived from them is dropped.
-    fn instances_mut(group: &mut Arc<Self>) -> &mut Tree<Position, ()> {
+    /// Adds, replaces or removes an instance, and drops what was derived from it.
+    fn set_instance(group: &mut Arc<Self>, position: &Position, exists: bool) {
         let group = Arc::make_mut(group);
         (group.statuses, group.tag_samples) = Default::default();
-        &mut group.instances
+        let old = if exists {
+            group.instances.insert(position.clone(), ())
+        } else {
+            group.instances.remove(position)
+        };
+        if old.is_some() != exists {
+            group.positions = Default::default();
+        }
     }
 }
 
@@ -42,13 +48,14 @@ impl Table {
     /// Adds or replaces an instance with its checks, and those of its node.
     pub(crate) fn copy_instance(&mut self, OwnedInstance { node, service, checks }: OwnedInstance) {
         let (key, id) = (fold(&node.name), Name::from(&*service.id));
-        self.drop_instance(&(Arc::clone(&key), Arc::clone(&id)));
+        let (name, position) = (fold(&service.name), (Arc::clone(&key), Arc::clone(&id)));
+        // An instance that is replaced keeps its place in the group.
+        let mut group = self.groups.remove(&name).unwrap_or_default();
+        self.drop_instance(&position);
         self.copy_node(node);
         self.drop_checks(&key, "");
         self.size += size::of_service(&service) + checks.iter().map(size::of_check).sum::<usize>();
-        let name = fold(&service.name);
-        let mut group = self.groups.remove(&name).unwrap_or_default();
-        Group::instances_mut(&mut group).insert((Arc::clone(&key), Arc::clone(&id)), ());
+        Group::set_instance(&mut group, &position, true);
         self.groups.insert(name, group);
         let entry = self.entry_mut(&key).expect("the node was copied");
         entry.services.insert(id, Arc::new(service));
@@ -70,7 +77,7 @@ impl Table {
         self.drop_checks(key, id);
         let name = fold(&service.name);
         if let Some(mut group) = self.groups.remove(&name).filter(|it| 1 < it.instances.len()) {
-            Group::instances_mut(&mut group).remove(position);
+            Group::set_instance(&mut group, position, false);
             self.groups.insert(name, group);
         }
         if self.nodes.get(key).is_some_and(|it| it.services.is_empty()) {
@@ -93,16 +100,8 @@ impl Table {
     pub(crate) fn copy_indexes(&mut self, service: &Name, [health, rows, checks]: [Index; 3]) {
         // This is the index of a service without instances.
         self.newest.service_removal = health;
-        if let Some(group) = self.groups.get_mut(service) {
-            let instances = group.instances.clone();
-            let (newest_health, newest, newest_check) = (health, rows, checks);
-            *group = Arc::new(Group {
-                instances,
-                newest,
-                newest_health,
-                newest_check,
-                ..Group::default()
-            });
+        if let Some(group) = self.groups.get_mut(service).map(Arc::make_mut) {
+            (group.newest_health, group.newest, group.newest_check) = (health, rows, checks);
         }
     }
 

@@ -113,6 +113,11 @@ impl Table {
         let services = || entries().flat_map(|it| it.services.values());
         let ids = entries().filter(|it| it.node.id.is_some()).count();
         ensure(self.ids.len() == ids, "the index of ids contains an unknown node")?;
+        let pairs = self.nodes.iter().flat_map(|(key, it)| write::meta_keys(key, &it.node));
+        ensure(
+            self.node_meta == pairs.map(|it| (it, ())).collect(),
+            "the index of metadata is wrong",
+        )?;
         let instances: usize = self.groups.values().map(|it| it.instances.len()).sum();
         ensure(instances == services().count(), "a group contains an unknown service")?;
         let in_mesh = services().filter_map(|it| it.mesh_destination()).count();

@@ -62,6 +62,23 @@ impl<'a> Reader<'a> {
         nodes.filter(move |it| self.sees(Resource::Node, &it.name))
     }
 
+    /// Those of them with this pair in their metadata. `None`: the caller may not see all rows. It would learn from the
+    /// report of a hidden node what metadata that has.
+    pub fn nodes_with_meta(
+        self,
+        key: &str,
+        value: &str,
+        from: Name,
+    ) -> Option<impl Iterator<Item = &'a Node>> {
+        let (catalog, hash) = (&self.state.catalog, write::meta_hash(key, value));
+        let names = catalog.node_meta.iter_from(&(hash, from)).take_while(move |it| it.0.0 == hash);
+        let nodes = names.filter_map(|it| Some(&*catalog.nodes.get(&it.0.1)?.node));
+        let has_pair = move |it: &&Node| {
+            it.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
+        };
+        self.sees_all().then(|| nodes.filter(has_pair))
+    }
+
     /// The node with this name. Its topic is [`Topic::NodeServices`].
     pub fn node(self, name: &str) -> (Index, Option<&'a Node>) {
         let node = self.entry(name).map(|it| &*it.node);
@@ -135,18 +152,25 @@ impl<'a> Reader<'a> {
 
     /// The proxies of a service, and its instances that need none. Their topic is [`Topic::All`].
     pub(crate) fn proxies(self, name: &str) -> Vec<HealthInstance<'a>> {
-        let name = fold(name);
-        let keys = self
-            .state
-            .catalog
-            .destinations
-            .range((Arc::clone(&name), Name::from(""), Name::from(""))..);
-        let found = keys.take_while(|(key, ())| key.0 == name).filter_map(|((_, node, id), ())| {
+        let found = self.destined_for(name).filter_map(|(_, node, id)| {
             let entry = self.entry(node)?;
             let service = entry.services.get(id)?;
             self.sees(Resource::Service, &service.name).then(|| entry.health(service))
         });
         found.collect()
+    }
+
+    /// The names of the services that these instances belong to.
+    pub(crate) fn proxy_names(self, name: &str) -> impl Iterator<Item = &'a str> {
+        let nodes = &self.state.catalog.nodes;
+        self.destined_for(name)
+            .filter_map(|(_, node, id)| Some(&*nodes.get(node)?.services.get(id)?.name))
+    }
+
+    fn destined_for(self, name: &str) -> impl Iterator<Item = &'a (Name, Name, Name)> {
+        let first = (fold(name), Name::default(), Name::default());
+        let keys = self.state.catalog.destinations.iter_from(&first).map(|it| it.0);
+        keys.take_while(move |it| it.0 == first.0)
     }
 
     /// A node with its services. Their topic is [`Topic::NodeServices`].

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tribune_base::bug;
+use tribune_base::hash::{fnv1a, fnv1a_from};
 use tribune_base::id::Index;
 
 use super::row::{Check, Name, Node, Service, Status, fold};
@@ -105,6 +106,9 @@ impl Table {
         }
         self.regroup(key, &id, old.as_deref(), Some(&service), effects);
         self.service_changed(key, effects);
+        if let Some(destination) = service.mesh_destination() {
+            effects.touch(Topic::service(destination));
+        }
 
         let Some(old) = old else { return };
         if old.name != service.name || old.tags != service.tags {
@@ -188,6 +192,15 @@ impl Table {
         self.group_changed(name, Aspect::NodeCheck, effects);
     }
 
+    /// Raises the same indexes, but wakes no query for the service, because their answers stay as they are.
+    pub(crate) fn raise_health_index(&mut self, name: &Name, effects: &mut Effects) {
+        self.newest.checks = effects.at;
+        effects.touch(Topic::All);
+        if let Some(group) = self.groups.get_mut(name) {
+            Arc::make_mut(group).newest_health = effects.at;
+        }
+    }
+
     fn node_changed(&mut self, key: &Name, effects: &mut Effects) {
         self.newest.nodes = effects.at;
         effects.touch(Topic::Nodes);
@@ -212,6 +225,7 @@ impl Table {
 
     fn service_changed(&mut self, key: &Name, effects: &mut Effects) {
         self.newest.services = effects.at;
+        self.critical = Arc::default();
         effects.touch(Topic::Services);
         effects.touch(Topic::All);
         effects.touch(Topic::NodeServices(Arc::clone(key)));
@@ -245,6 +259,7 @@ impl Table {
             effects.change(Change::Health { check, old: old_status, new: new_status });
         }
         self.newest.checks = effects.at;
+        self.critical = Arc::default();
         effects.touch(Topic::Status(None));
         effects.touch(Topic::All);
         effects.touch(Topic::NodeChecks(Arc::clone(key)));
@@ -300,6 +315,7 @@ impl Table {
             let group = self.groups.get_mut(name).map(Arc::make_mut);
             let group = group.expect("each instance is in a group");
             group.instances.remove(&instance);
+            group.positions = Default::default();
             if group.instances.is_empty() {
                 self.groups.remove(name);
                 self.newest.service_removal = effects.at;
@@ -312,8 +328,10 @@ impl Table {
             let group = Group { newest_check: effects.at, ..Group::default() };
             self.groups.insert(Arc::clone(&name), Arc::new(group));
         }
-        if let Some(group) = self.groups.get_mut(&name).map(Arc::make_mut) {
-            group.instances.insert(instance, ());
+        if let Some(group) = self.groups.get_mut(&name).map(Arc::make_mut)
+            && group.instances.insert(instance, ()).is_none()
+        {
+            group.positions = Default::default();
         }
         self.group_changed(&name, Aspect::Rows, effects);
     }
@@ -324,6 +342,7 @@ impl Table {
     pub(super) fn index_node(&mut self, key: &Name, old: Option<&Node>, new: Option<&Node>) {
         size::replace(&mut self.size, old.map(size::of_node), new.map(size::of_node));
         if let Some(old) = old {
+            meta_keys(key, old).for_each(|it| _ = self.node_meta.remove(&it));
             if let Some(id) = &old.id {
                 self.ids.remove(id);
             }
@@ -332,6 +351,7 @@ impl Table {
             }
         }
         if let Some(new) = new {
+            meta_keys(key, new).for_each(|it| _ = self.node_meta.insert(it, ()));
             if let Some(id) = new.id {
                 self.ids.insert(id, Arc::clone(key));
             }
@@ -399,6 +419,15 @@ impl Entry {
             newest_check,
         }
     }
+}
+
+/// The entries of a node in the index of metadata.
+pub(super) fn meta_keys(key: &Name, node: &Node) -> impl Iterator<Item = (u64, Name)> {
+    node.meta.iter().flatten().map(|(name, value)| (meta_hash(name, value), Arc::clone(key)))
+}
+
+pub(super) fn meta_hash(name: &str, value: &str) -> u64 {
+    fnv1a_from(fnv1a(name.as_bytes()), value.as_bytes())
 }
 
 /// Addresses are compared as numbers, because IPv6 has many spellings.

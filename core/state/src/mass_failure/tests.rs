@@ -100,6 +100,21 @@ fn the_end_of_the_protection_wakes_blocking_queries() {
 }
 
 #[test]
+fn an_expiry_wakes_no_query_of_another_mass_failure() {
+    for (format, is_raised) in [(Format::SECOND, true), (Format::THIRD, false)] {
+        let store = &mut store();
+        set(store, 1, "abc", "own", Critical);
+        let (mut state, at) = (Snapshot { format, ..store.snapshot() }, store.index().next());
+        let mut tx =
+            Tx { state: &mut state, stamp: Default::default(), effects: table::Effects::new(at) };
+        Snapshot::apply(&mut tx, &Command::Expire.into()).unwrap();
+        let topic = catalog::Topic::health("web").into();
+        assert_eq!(tx.state.index_of(&topic) == at, is_raised, "as in earlier releases");
+        assert!(!tx.effects.into_touched().contains(&ChangedTopic::Topic(topic)));
+    }
+}
+
+#[test]
 fn a_watch_sees_only_the_beginning_and_the_end() {
     let (store, mut watch) = (&mut store(), Watch::default());
     let steps =

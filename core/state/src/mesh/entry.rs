@@ -1,6 +1,7 @@
 //! Configuration entries, and the gateways that they link to services.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::{Needs, Resource};
@@ -125,21 +126,36 @@ impl<'a> Reader<'a> {
             Route::Connect => (self.proxies(service), TERMINATING_GATEWAY),
             Route::Ingress => (Vec::new(), INGRESS_GATEWAY),
         };
-        let matches_wildcard = LazyCell::new(|| self.matches_wildcard(service));
-        let is_linked =
-            |it: &String| it.eq_ignore_ascii_case(service) || it == WILDCARD && *matches_wildcard;
-        let gateways = self
-            .state
-            .mesh
-            .entries
-            .range(key(kind, "")..)
-            .map(|it| it.1)
-            .take_while(|it| it.kind == kind);
-        for gateway in gateways.filter(|it| it.services.iter().any(is_linked)) {
-            let instances = self.health_service(&gateway.name).1.into_iter();
+        for gateway in self.gateways(service, kind) {
+            let instances = self.health_service(gateway).1.into_iter();
             found.extend(instances.filter(|it| *it.service.kind == *kind));
         }
         found
+    }
+
+    /// The topics of which the next change of [`routed`](Self::routed) touches one.
+    pub fn topics_of_route(self, service: &str, route: Route) -> Vec<crate::Topic> {
+        let names: BTreeSet<_> = match route {
+            Route::Direct => [service].into(),
+            Route::Connect => self
+                .proxy_names(service)
+                .chain(self.gateways(service, TERMINATING_GATEWAY))
+                .collect(),
+            Route::Ingress => self.gateways(service, INGRESS_GATEWAY).collect(),
+        };
+        let topics = names.into_iter().map(|it| catalog::Topic::health(it).into());
+        topics.chain([catalog::Topic::service(service).into(), Topic.into()]).collect()
+    }
+
+    /// The names of the gateways of one kind that lead to a service.
+    fn gateways(self, service: &str, kind: &'static str) -> impl Iterator<Item = &'a str> {
+        let matches_wildcard = LazyCell::new(move || self.matches_wildcard(service));
+        let is_linked = move |it: &String| {
+            it.eq_ignore_ascii_case(service) || it == WILDCARD && *matches_wildcard
+        };
+        let entries = self.state.mesh.entries.range(key(kind, "")..).map(|it| it.1);
+        let entries = entries.take_while(move |it| it.kind == kind);
+        entries.filter(move |it| it.services.iter().any(&is_linked)).map(|it| it.name.as_str())
     }
 
     /// Whether the wildcard of a gateway includes a service: it is registered, and is neither part of the

@@ -381,7 +381,7 @@ const METRICS: &[Metric] = &[
     Metric(
         "state.mass_failures",
         "Services of which most instances have failed together.",
-        Gauge(|it| Some(it.server()?.state.all().mass_failures().count() as f64)),
+        Gauge(|it| Some(it.server()?.state.all().mass_failure_names().count() as f64)),
     ),
     Metric(
         "state.nodes",

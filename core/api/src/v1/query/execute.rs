@@ -129,6 +129,21 @@ impl Execution {
         found
     }
 
+    /// Like [`instances`](Self::instances), for a caller that needs only the first few.
+    pub(crate) fn draw<'a>(
+        &self,
+        query: &'a PreparedQuery,
+        snapshot: Reader<'a>,
+        coordinates: &Coordinates,
+    ) -> Box<dyn Iterator<Item = HealthInstance<'a>> + 'a> {
+        let (rules, rows) = (&query.service, snapshot.for_query(query));
+        if rules.connect || self.connect || self.limit != 0 || self.near(rules, rows).is_some() {
+            return Box::new(self.instances(query, snapshot, coordinates).into_iter());
+        }
+        let drawn = rows.draw_statuses(&rules.service, self.seed);
+        Box::new(drawn.filter_map(move |it| rows.health_of(it.0)).filter(selects(rules, rows)))
+    }
+
     /// All instances that a query selects in this datacenter, sorted by node and id.
     pub(crate) fn selected<'a>(
         &self,
@@ -137,7 +152,8 @@ impl Execution {
     ) -> Vec<HealthInstance<'a>> {
         let route =
             if query.service.connect || self.connect { Route::Connect } else { Route::Direct };
-        select(&query.service, route, snapshot.for_query(query))
+        let (rules, rows) = (&query.service, snapshot.for_query(query));
+        rows.routed(&rules.service, route).into_iter().filter(selects(rules, rows)).collect()
     }
 
     /// Whether a query selects an instance. That is fast if one passes all checks, because Raft's thread asks.
@@ -165,20 +181,18 @@ impl Execution {
     }
 }
 
-/// The instances that a query selects, sorted by node and id.
-fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
-    let mut found = snapshot.routed(&rules.service, route);
+/// Tests whether a query selects an instance.
+fn selects(rules: &ServiceQuery, snapshot: Reader<'_>) -> impl Fn(&HealthInstance<'_>) -> bool {
     // Healthy instances of another datacenter are better than those that a mass failure keeps.
     let fails_over = fails_over(rules);
     // Sets keep the work for an instance independent of the length of the rules.
     let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
     let wants = wants(rules);
-    found.retain(|it| {
+    move |it| {
         (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
             || !fails_over && snapshot.is_kept(it))
             && wants(it.node, it.service)
-    });
-    found
+    }
 }
 
 pub(super) fn fails_over(rules: &ServiceQuery) -> bool {

@@ -17,7 +17,7 @@ use tribune_ui::{Action, Frame, List, Section, render};
 pub(super) use self::editor::to_json;
 pub(super) use self::row::link;
 use super::form::Fields;
-use super::frame::{Unhealthy, absent, frame};
+use super::frame::{absent, frame};
 use super::{Place, list, no_such_page, question};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
@@ -114,7 +114,7 @@ impl AclPage {
 
     pub(super) fn render(&self, place: Place, cx: &QueryContext<'_>) -> (u16, String) {
         let Address { kind, ref id, is_new } = self.address;
-        let frame = frame(place, Section::Access, &Unhealthy::new(cx.snapshot), cx);
+        let frame = frame(place, Section::Access, cx);
         let html = match (&self.view, row::find(kind, id, cx)) {
             _ if !frame.has_acl => render(&AclOff { frame }),
             (View::List(list), _) => render(&objects(frame, kind, list, cx)),

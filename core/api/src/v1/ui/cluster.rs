@@ -7,7 +7,7 @@ use tribune_state::history::{HealthChange, Leadership};
 use tribune_ui::page::{Agents, Cluster, Field, Finding, Leader, Replication, Server};
 use tribune_ui::{Action, Section};
 
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::history::event;
 use super::{LeaderView, Place, question};
 use crate::evaluate::QueryContext;
@@ -39,7 +39,7 @@ pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> 
         advice: &it.advice,
     });
     tribune_ui::render(&Cluster {
-        frame: frame(place, Section::Cluster, &Unhealthy::new(cx.snapshot), cx),
+        frame: frame(place, Section::Cluster, cx),
         is_healthy: health.healthy,
         voters: health.servers.iter().filter(|it| it.server.voter).count(),
         tolerance: health.failure_tolerance,

@@ -4,7 +4,7 @@ use tribune_ui::page::Datacenters;
 use tribune_ui::{Datacenter, Section, WanServer};
 
 use super::Place;
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use crate::evaluate::QueryContext;
 
 /// `unreachable`: the page replaces one of this datacenter.
@@ -13,7 +13,7 @@ pub(super) fn render(
     unreachable: Option<&str>,
     cx: &QueryContext<'_>,
 ) -> (u16, String) {
-    let frame = frame(place, Section::Datacenters, &Unhealthy::new(cx.snapshot), cx);
+    let frame = frame(place, Section::Datacenters, cx);
     let status = match unreachable {
         None => 200,
         Some(name) if frame.datacenters.iter().any(|it| it.name == name) => 503,

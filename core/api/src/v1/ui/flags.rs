@@ -12,7 +12,7 @@ use tribune_ui::page::{Field, FlagKind, FlagRow, Flags, FlagsWithSwitches, KillS
 use tribune_ui::{Action, List, Section};
 
 use super::form::{Fields, no_such_form};
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::keys::is_folder;
 use super::{Path, Place, list, no_such_page, question};
 use crate::ask::Ask;
@@ -21,7 +21,7 @@ use crate::plan::Context;
 use crate::v1::flags::edit::{self, Change};
 use crate::v1::flags::flag::Flag;
 use crate::v1::flags::{FOLDER, Input, text};
-use crate::v1::kv::{check_len, names, needs_list};
+use crate::v1::kv::{check_len, needs_list};
 use crate::wire::error::Error;
 
 /// The page of a set.
@@ -59,7 +59,7 @@ impl FlagsPage {
             let name = String::from_utf8_lossy(&key[self.folder.len()..]).to_lowercase();
             !name.is_empty() && filter.split_whitespace().all(|it| name.contains(it))
         };
-        let mut keys = names(cx.snapshot, &self.folder, b"/", b"");
+        let mut keys = cx.snapshot.kv_names(&self.folder, b"/", b"");
         let (sets, flags): (Vec<_>, Vec<_>) =
             keys.by_ref().take(VISITED_MAX).filter(matches).partition(|it| is_folder(it));
         let context = self.trial.as_ref().map(|(typed, now)| (text::context(typed), *now));
@@ -68,7 +68,7 @@ impl FlagsPage {
         let entries = flags.iter().take(ROWS_MAX).filter_map(|it| cx.snapshot.kv_get(it).1);
         let (rows, switches) = entries.map(|it| self.row(it, valid)).unzip();
         let flags = Flags {
-            frame: frame(place, Section::Flags, &Unhealthy::new(cx.snapshot), cx),
+            frame: frame(place, Section::Flags, cx),
             set: &self.folder[FOLDER.len()..],
             list: &self.list,
             context: self.trial.as_ref().map_or("", |it| &it.0),

@@ -71,20 +71,10 @@ impl<'a> Unhealthy<'a> {
     pub(super) fn checks(&self, service: &str) -> &[&'a Check] {
         self.checks.get(service).map_or(&[], Vec::as_slice)
     }
-
-    fn critical_services(&self) -> usize {
-        let is_critical = |it: &&BTreeMap<_, _>| it.values().any(|it| *it == Health::Critical);
-        self.services.values().filter(is_critical).count()
-    }
 }
 
 /// The frame of a page in `section`.
-pub(super) fn frame<'a>(
-    place: Place,
-    section: Section,
-    unhealthy: &Unhealthy<'_>,
-    cx: &QueryContext<'a>,
-) -> Frame<'a> {
+pub(super) fn frame<'a>(place: Place, section: Section, cx: &QueryContext<'a>) -> Frame<'a> {
     let context = cx.context;
     let datacenters = cx.coordinates.datacenter_names(context);
     let (mut last_change, mut failed_servers) = (None, Vec::new());
@@ -93,15 +83,17 @@ pub(super) fn frame<'a>(
         let failed = cx.coordinates.nodes.iter().filter(|(_, it)| it.server && it.failed);
         failed_servers.extend(failed.filter_map(|(name, _)| cx.server_name(name)));
     }
+    let critical = cx.snapshot.critical();
+    let keeps = cx.snapshot.snapshot().mass_failure_settings().is_some_and(|it| it.keeps);
     Frame {
         links: Links::new(place.depth, &context.datacenter),
         section,
         datacenter: &context.datacenter,
         datacenters: datacenters.into_iter().map(|it| datacenter(it, cx)).collect(),
         server: cx.server_name(&context.node).unwrap_or_default(),
-        critical_services: unhealthy.critical_services(),
-        mass_failures: cx.snapshot.mass_failures().map(|it| (it.service, it.keeps)).collect(),
-        critical_nodes: unhealthy.nodes.values().filter(|it| **it == Health::Critical).count(),
+        critical_services: critical.services,
+        mass_failures: cx.snapshot.mass_failure_names().map(|it| (it, keeps)).collect(),
+        critical_nodes: critical.nodes,
         is_unconfirmed: place.is_unconfirmed,
         last_change,
         failed_servers,

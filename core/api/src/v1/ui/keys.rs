@@ -9,7 +9,7 @@ use tribune_state::{Topic, kv};
 use tribune_ui::page::{Editor, Field, FolderPage, Found, Keys, Pane, Value, as_text};
 use tribune_ui::{Action, List, Section, Syntax};
 
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::versions::{History, undo};
 use super::{Place, folder, instances, list, locks, question};
 use crate::ask::Ask;
@@ -172,7 +172,7 @@ impl KeysPage {
         root.iter().for_each(|it| folder::add_level(&mut tree, it, key, cx.snapshot));
         let sees_all = root == Some(b"") && cx.snapshot.permissions().reads_all(&[Resource::Key]);
         let page = Keys {
-            frame: frame(place, Section::Keys, &Unhealthy::new(cx.snapshot), cx),
+            frame: frame(place, Section::Keys, cx),
             key,
             name: String::from_utf8_lossy(key),
             count: sees_all.then(|| cx.snapshot.snapshot().key_count()),

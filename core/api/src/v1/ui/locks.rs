@@ -8,7 +8,7 @@ use tribune_state::kv::Availability;
 use tribune_ui::page::{self, Lock, Locks};
 use tribune_ui::{List, Section};
 
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::{LeaderView, Place};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -53,7 +53,7 @@ pub(super) fn render(
     };
     let delayed = cx.snapshot.delayed_locks().filter(|it| cx.listable(it).is_some());
     tribune_ui::render(&Locks {
-        frame: frame(place, Section::Locks, &Unhealthy::new(cx.snapshot), cx),
+        frame: frame(place, Section::Locks, cx),
         locks: rows.collect(),
         lock_count: locks.len(),
         delayed: delayed.take(DELAYED_MAX).map(|it| (it, delay(it))).collect(),

@@ -7,15 +7,14 @@ use tribune_ui::page::{Node, NodeService};
 use tribune_ui::{Health, List, Section};
 
 use super::Place;
-use super::frame::{Unhealthy, absent, agent, check_health, frame};
+use super::frame::{absent, agent, check_health, frame};
 use super::history::{check_row, events};
 use super::locks::holder;
 use crate::evaluate::QueryContext;
 use crate::sort;
 
 pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, String) {
-    let unhealthy = Unhealthy::new(cx.snapshot);
-    let frame = frame(place, Section::Nodes, &unhealthy, cx);
+    let frame = frame(place, Section::Nodes, cx);
     let Some(found) = cx.snapshot.node_services(name).1 else {
         let names = cx.snapshot.nodes().1.map(|it| it.name.as_str());
         let title = format!("No node has the name {name}");

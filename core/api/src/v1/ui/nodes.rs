@@ -45,7 +45,7 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     }
     let shown = list.on_page(found.iter());
     tribune_ui::render(&Nodes {
-        frame: frame(place, Section::Nodes, &unhealthy, cx),
+        frame: frame(place, Section::Nodes, cx),
         list,
         invalid_filter,
         counts,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribune_ui::page::{Field, Question};
 use tribune_ui::{Action, Section};
 
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::{Place, locks, service};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
@@ -74,7 +74,7 @@ pub(super) fn render(
     (objects, fields): Content,
     cx: &QueryContext<'_>,
 ) -> String {
-    let frame = frame(place, section, &Unhealthy::new(cx.snapshot), cx);
+    let frame = frame(place, section, cx);
     tribune_ui::render(&Question { frame, action, objects, fields })
 }
 

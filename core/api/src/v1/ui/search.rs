@@ -5,15 +5,14 @@ use tribune_ui::Section;
 use tribune_ui::page::{Hit, Search};
 
 use super::folder::find;
-use super::frame::{Unhealthy, frame};
+use super::frame::frame;
 use super::{Place, acl};
 use crate::evaluate::QueryContext;
 use crate::sort;
 
 /// `text` is in lower case.
 pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String {
-    let unhealthy = Unhealthy::new(cx.snapshot);
-    let frame = frame(place, Section::Services, &unhealthy, cx);
+    let frame = frame(place, Section::Services, cx);
     let links = &frame.links;
     let matches = |name: &str| text.split_whitespace().all(|it| name.to_lowercase().contains(it));
     let hit = |section, name: &str, link| Hit { section, name: name.to_owned(), link };

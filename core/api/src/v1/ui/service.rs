@@ -9,7 +9,7 @@ use tribune_ui::page::{Instance, Service};
 use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
-use super::frame::{Unhealthy, absent, frame, health};
+use super::frame::{absent, frame, health};
 use super::history::{check_row, day, events};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -21,8 +21,7 @@ pub(super) fn render(
     list: &List,
     cx: &QueryContext<'_>,
 ) -> (u16, String) {
-    let unhealthy = Unhealthy::new(cx.snapshot);
-    let frame = frame(place, Section::Services, &unhealthy, cx);
+    let frame = frame(place, Section::Services, cx);
     let (_, mut instances) = cx.snapshot.health_service(name);
     let Some(first) = instances.first().map(|it| it.service) else {
         let names = cx.snapshot.service_sizes().map(|it| &**it.0);

@@ -48,7 +48,7 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     }
     let shown = list.on_page(found.iter());
     tribune_ui::render(&Services {
-        frame: frame(place, Section::Services, &unhealthy, cx),
+        frame: frame(place, Section::Services, cx),
         list,
         invalid_filter,
         has_services,

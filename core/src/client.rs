@@ -1,8 +1,10 @@
 //! The components that only a client agent has.
 //!
 //! `lookups` keeps the [local views](crate::subscription) current, and has the lookups that wait for them. `link` sends
-//! its polls, `table` stores its views, `amendment` adds what no leader has recorded, and `shown` is what other threads
-//! read. `fallback` repeats the answers that no view can give. `shared_query` lets equal blocking queries share a call,
+//! its polls, `table` stores its views, and `shared_rows` their rows. `amendment` adds what no leader has recorded, and `shown`
+//! is what other threads read.
+//!
+//! `fallback` repeats the answers that no view can give. `shared_query` lets equal blocking queries share a call,
 //! and `tokens` knows what tokens permit.
 
 mod amendment;
@@ -10,6 +12,7 @@ pub mod fallback;
 mod link;
 pub(crate) mod lookups;
 pub(crate) mod shared_query;
+mod shared_rows;
 pub(crate) mod shown;
 mod table;
 pub(crate) mod tokens;

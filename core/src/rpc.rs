@@ -587,6 +587,11 @@ impl Reply {
 }
 
 impl Frame {
+    /// Whether the recipient confirms the arrival by a keepalive, if it has nothing else to send. A renewal soon has its reply.
+    pub fn is_acknowledged(&self) -> bool {
+        !matches!(self, Self::Request { call: Call::Poll(it), .. } if it.is_renewal())
+    }
+
     /// The id in an encoded request, also if this release does not know its call.
     pub fn request_id(payload: &[u8]) -> Option<CallId> {
         #[derive(Decode)]

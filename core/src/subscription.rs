@@ -13,7 +13,8 @@
 //! # What holds
 //!
 //! * A view equals the servers' state at its index. A server that is behind the agent sends nothing.
-//! * A view belongs to one token, which may read all its rows. A server ends the view when that changes.
+//! * A view belongs to one token, which may read all its rows. A server ends the view when that changes. The
+//!   views of one subject share their rows.
 //! * If its age matters, a view answers only within [`LEASE`] after a server has confirmed it. A later lookup waits
 //!   for the next poll. So does any lookup after a write or a newer answer has passed through the agent: its client
 //!   sees nothing older. Only a server that has applied the write answers that poll.
@@ -27,7 +28,7 @@ use minicbor::{Decode, Encode};
 use tribune_api::plan::Read;
 use tribune_base::id::{ClusterId, Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
-use tribune_base::time::{Duration, WallTime};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::excerpt::{Subject, Update};
 
 pub use crate::client::shown::{LocalView, LocalViews};
@@ -76,6 +77,34 @@ pub struct Poll {
     /// The views that the agent no longer has.
     #[n(7)]
     pub dropped: Vec<ViewId>,
+}
+
+impl Poll {
+    /// Whether the poll is held, but returns before the lease of the views ends. Earlier releases send no such poll.
+    pub fn is_renewal(&self) -> bool {
+        !self.hold.is_zero() && self.hold < LEASE
+    }
+}
+
+/// While lookups are steady, each poll returns just before the lease ends. One small call then confirms all views, and no
+/// lookup waits. The agent does not see the lookups that a lease covers, so it lets one end now and then.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Renewal {
+    until: Instant,
+}
+
+impl Renewal {
+    /// A lookup waits for a confirmation. The last one counts until `lease_end`.
+    pub fn on_lookup(&mut self, now: Instant, lease_end: Instant) {
+        if (lease_end..lease_end + LEASE).contains(&now) {
+            self.until = now + HOLD;
+        }
+    }
+
+    /// How long the next poll is held, if it has to renew the lease.
+    pub fn hold(&self, now: Instant) -> Option<Duration> {
+        (now < self.until).then_some(RENEWAL_HOLD)
+    }
 }
 
 /// A view in a [`Poll`].
@@ -166,6 +195,9 @@ pub struct Grant {
 
 /// For how long views answer after a server has confirmed them. A revocation takes effect within a second.
 pub const LEASE: Duration = Duration::from_millis(900);
+
+/// Leaves a tenth of a second of the lease for the network.
+const RENEWAL_HOLD: Duration = Duration::from_millis(800);
 
 /// How long a poll waits for a change, unless a lookup waits for it.
 pub const HOLD: Duration = Duration::from_secs(20);

@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: "A token of the agent {{ $labels.subject }} has ended."
       - alert: TribuneAgentProblem
-        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|bootstrap_delayed"})
+        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|bootstrap_delayed|views_full"})
         for: 2m
         annotations:
           summary: "The diagnosis reports {{ $labels.kind }} for {{ or $labels.subject `several agents` }}."

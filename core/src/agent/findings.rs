@@ -14,6 +14,7 @@ impl Agent {
         let Self { cx, membership, local, server, news, .. } = self;
         findings.extend(self.home.findings(cx, membership));
         findings.extend(self.copies.finding(cx.now()));
+        findings.extend(self.lookups.finding(cx));
         if let Some(server) = server {
             findings.extend(server.findings(cx));
             findings.extend(self.problems.of_clients(cx, membership));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
+use tribune_state::format::Format;
 
 use super::shown::Contact;
 use super::table::Table;
@@ -11,7 +12,7 @@ use crate::cx::Cx;
 use crate::rpc::Call;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::directory::LAG_MAX;
-use crate::subscription::{HOLD, LEASE, Poll, Updates};
+use crate::subscription::{HOLD, LEASE, Poll, Renewal, Updates};
 
 /// The connection of an agent's views with the servers.
 #[derive(Debug, Default)]
@@ -19,6 +20,9 @@ pub(super) struct Link {
     pub(super) contact: Contact,
     /// The number of members in the pool. The more there are, the longer they take to return.
     pub(super) members: usize,
+    pub(super) renewal: Renewal,
+    /// Whether the server has an earlier release, without views of folders.
+    pub(super) lacks_folders: bool,
     /// The server that knows the views.
     server: Option<ServerId>,
     /// The number of the last poll.
@@ -70,7 +74,16 @@ impl Link {
         let (sequence, is_first) = (self.sequence, self.server.replace(server) != Some(server));
         let is_held = !(is_first || is_urgent || self.has_more);
         let longest = if self.contact.has_leader { HOLD } else { LEADERLESS_HOLD };
-        let hold = if is_held { longest - cx.rng.up_to(longest / 4) } else { Duration::ZERO };
+        let hold = match self.renewal.hold(now) {
+            _ if !is_held => Duration::ZERO,
+            Some(hold) => hold,
+            None => longest - cx.rng.up_to(longest / 4),
+        };
+        self.lacks_folders =
+            cx.directory.own_server(server).is_none_or(|it| it.tags().format < Format::THIRD);
+        if self.lacks_folders {
+            table.drop_folders();
+        }
         let (views, dropped) = table.report(is_first, self.contact.through);
         let (cluster, floor) = (self.cluster, self.floor);
         let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped };
@@ -140,8 +153,8 @@ impl Link {
 
     /// Stops polling, because there are no views. The server forgets this agent by itself.
     pub(super) fn rest(&mut self) {
-        let &mut Self { members, sequence, cluster, floor, .. } = self;
-        *self = Self { members, sequence, cluster, floor, ..Self::default() };
+        let &mut Self { members, lacks_folders, sequence, cluster, floor, .. } = self;
+        *self = Self { members, lacks_folders, sequence, cluster, floor, ..Self::default() };
     }
 
     pub(super) const fn cut_off(&mut self) {

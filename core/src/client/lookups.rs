@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tribune_api::acl::DownPolicy;
 use tribune_api::agent::ViewStats;
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::plan::Read;
 use tribune_base::bug;
 use tribune_base::id::Index;
@@ -89,6 +90,9 @@ impl Lookups {
                 if !is_cut_off && (is_new || lease_until.is_none_or(|it| it <= now)) =>
             {
                 self.patience_ends.get_or_insert_with(|| now + patience(cx));
+                if let Some(end) = lease_until {
+                    self.link.renewal.on_lookup(now, end);
+                }
                 let barrier = self.link.barrier();
                 self.asking.insert(id, Asking { view, arrived: now, barrier, is_new });
             }
@@ -336,8 +340,25 @@ impl Lookups {
     /// The views for other threads. `None`: the agent has none, and gets none.
     pub(crate) fn shown(&self, cx: &Cx) -> Option<Arc<LocalViews>> {
         let is_on = self.off_until.is_none() && cx.config().context.views_max != 0;
-        let views = || LocalViews { views: self.table.shown().clone(), contact: self.published.0 };
+        let views = || LocalViews {
+            views: self.table.shown().clone(),
+            contact: self.published.0,
+            lacks_folders: self.link.lacks_folders,
+        };
         is_on.then(|| Arc::new(views()))
+    }
+
+    /// That lookups go to the servers for lack of room.
+    pub(crate) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        let node = &cx.config().name;
+        let problem = format!(
+            "{node} has no room for more views. Some of its lookups go to the servers, and would fail in an outage."
+        );
+        let advice =
+            "Raise limits.views_max_size, or look up fewer names with fewer tokens at this agent.";
+        self.table
+            .is_full(cx.now())
+            .then(|| Severity::Warning.finding("views_full", node, problem, advice))
     }
 
     pub(crate) fn stats(&self, now: Instant) -> ViewStats {

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
+use tribune_api::kv;
 use tribune_api::memory::SHORT_LEN_MAX;
 use tribune_api::plan::{Evaluation, Query};
 use tribune_base::bug;
@@ -12,7 +13,7 @@ use tribune_base::id::Index;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_base::tree::Tree;
-use tribune_state::excerpt::Excerpt;
+use tribune_state::excerpt::{Excerpt, Subject};
 
 use crate::subscription::{Grant, NAME_LEN_MAX, ViewKey};
 use crate::view::View;
@@ -22,6 +23,8 @@ use crate::view::View;
 pub struct LocalViews {
     pub(super) views: Tree<ViewKey, Shown>,
     pub(super) contact: Contact,
+    /// Whether the server does not know [`Subject::Folder`].
+    pub(super) lacks_folders: bool,
 }
 
 /// What an agent knows from its last contact with a server.
@@ -43,12 +46,12 @@ pub(super) struct Contact {
 #[derive(Clone, Debug)]
 pub(super) enum Shown {
     /// A lookup after `renew_at` tells the agent that the view is still in use.
-    Loaded { view: Arc<LocalView>, renew_at: Instant },
+    Loaded { view: Arc<LocalView>, grant: Grant, renew_at: Instant },
     /// The servers answer such lookups for now.
     Refused,
 }
 
-/// One version of a view.
+/// One version of the views of a subject.
 #[derive(Debug)]
 pub struct LocalView {
     /// The rows.
@@ -58,7 +61,6 @@ pub struct LocalView {
     pub is_amended: bool,
     /// The rows without the failures that gossip reports, if there are any. They give the answers that would be empty.
     pub(crate) before_failures: Option<Box<Excerpt>>,
-    pub(crate) grant: Grant,
     /// The answers to the first queries.
     answers: [OnceLock<Box<Kept>>; ANSWERS_MAX],
     rendered: Arc<Rendered>,
@@ -96,13 +98,26 @@ pub(crate) struct Terms {
 /// Who answers a lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Found<'a> {
-    View(&'a LocalView),
+    View(&'a LocalView, Grant),
     /// A view, after the agent has subscribed to it or confirmed it.
     Later,
     Server,
 }
 
 impl LocalViews {
+    /// The key of the view that answers a query. The list of a folder needs no values, unless the agent has them anyway.
+    pub(crate) fn key_of(&self, token: Option<Digest>, query: &Query) -> Option<ViewKey> {
+        let key = (token, query.subject()?);
+        if let Query::Kv(kv::Query::Names { prefix, separator }) = query
+            && separator == "/"
+            && !self.lacks_folders
+            && !self.views.get(&key).is_some_and(Shown::is_loaded)
+        {
+            return Some((token, Subject::Folder(prefix.clone())));
+        }
+        Some(key)
+    }
+
     /// Decides who answers a lookup at the agent with this view.
     pub(crate) fn find(
         &self,
@@ -111,23 +126,23 @@ impl LocalViews {
         terms: Terms,
     ) -> Found<'_> {
         let Terms { has_asked, max_stale, shows_age } = terms;
-        let (view, renew_at) = match self.views.get(key) {
-            Some(Shown::Loaded { view, renew_at }) => (view, *renew_at),
+        let (view, grant, renew_at) = match self.views.get(key) {
+            Some(Shown::Loaded { view, grant, renew_at }) => (view, *grant, *renew_at),
             None if !has_asked && key.1.name().len() <= NAME_LEN_MAX => return Found::Later,
             Some(Shown::Refused) | None => return Found::Server,
         };
         let Contact { is_cut_off, lease_until, .. } = self.contact;
         let settings = &agent.context.acl;
-        let is_guarded = settings.is_on() || view.grant.accessor.is_some();
+        let is_guarded = settings.is_on() || grant.accessor.is_some();
         let needs_lease = (is_guarded || shows_age || max_stale.is_some()) && !bug!(V08);
         let is_confirmed = is_cut_off || lease_until.is_some_and(|it| now < it || !needs_lease);
         if !has_asked && (!is_confirmed || renew_at <= now) {
             return Found::Later;
         }
         let is_denied = is_cut_off && is_guarded && settings.down_policy == DownPolicy::Deny;
-        let is_expired = view.grant.expires.is_some_and(|it| it <= agent.wall(now));
+        let is_expired = grant.expires.is_some_and(|it| it <= agent.wall(now));
         let is_too_old = max_stale.is_some_and(|it| it < self.age(now));
-        if is_denied || is_expired || is_too_old { Found::Server } else { Found::View(view) }
+        if is_denied || is_expired || is_too_old { Found::Server } else { Found::View(view, grant) }
     }
 
     /// Whether there is a view with this key, and it has no rows.
@@ -180,16 +195,15 @@ impl LocalView {
     pub(super) fn new(
         (rows, before_failures): (Excerpt, Option<Box<Excerpt>>),
         is_amended: bool,
-        grant: Grant,
         rendered: &Arc<Rendered>,
     ) -> Self {
         let (answers, rendered) = (Default::default(), Arc::clone(rendered));
-        Self { rows, is_amended, before_failures, grant, answers, rendered }
+        Self { rows, is_amended, before_failures, answers, rendered }
     }
 
     pub(super) fn without_answers(&self, rendered: &Arc<Rendered>) -> Self {
         let rows = (self.rows.clone(), self.before_failures.clone());
-        Self::new(rows, self.is_amended, self.grant, rendered)
+        Self::new(rows, self.is_amended, rendered)
     }
 
     /// Evaluates a query about the subject of this view, as [`Query::evaluate_within`] does at a server.

@@ -10,7 +10,8 @@ use tribune_base::time::{Duration, Instant};
 use tribune_base::tree::Tree;
 use tribune_state::excerpt::{Excerpt, Subject};
 
-use super::amendment::{Amended, Amendment, Knowledge};
+use super::amendment::Knowledge;
+use super::shared_rows::SharedRows;
 use super::shown::{LocalView, Rendered, Shown};
 use crate::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
 
@@ -20,6 +21,10 @@ pub(super) struct Table {
     views: BTreeMap<ViewId, Entry>,
     /// Invariant: the keys of `views`.
     ids: BTreeMap<ViewKey, ViewId>,
+    /// Invariant: the subjects of the views that have had an update.
+    rows: BTreeMap<Subject, Box<SharedRows>>,
+    /// When a view with rows has last found no room.
+    full_at: Option<Instant>,
     /// Invariant: each view is in one of these, by its [`Class`], with the time of its last use.
     by_use: [[BTreeSet<(Instant, ViewId)>; 2]; 2],
     /// The lookups that go to the servers, and until when.
@@ -69,14 +74,10 @@ struct Entry {
     token: Option<Secret>,
     class: Class,
     used: Instant,
-    /// The rows as the servers have them. `None` before the first update.
-    rows: Option<Box<Excerpt>>,
     /// The index of the last update. Zero: the next one must be whole.
     known: Index,
-    grant: Grant,
-    amendment: Amendment,
-    /// The least index of the shown rows. An amendment raises it, because clients ignore an answer with a known index.
-    raised: Index,
+    /// `None` before the first update.
+    grant: Option<Grant>,
 }
 
 impl Table {
@@ -99,21 +100,16 @@ impl Table {
             return Some(id);
         }
         // The name may not exist, so the view takes no place of one with rows.
-        let is_of_keys = matches!(key.1, Subject::Key(_) | Subject::Prefix(_));
-        let class = Class { is_of_keys, has_rows: bug!(V11) };
+        let class = Class { is_of_keys: is_of_keys(&key.1), has_rows: bug!(V11) };
         if self.refused.contains_key(&key)
             || !self.make_room(now, class, Places::within(size_max), is_watched)
         {
             return None;
         }
         self.last_id += 1;
-        let (id, (rows, known, grant, amendment, raised)) =
-            (ViewId(self.last_id), Default::default());
+        let id = ViewId(self.last_id);
         self.ids.insert(key.clone(), id);
-        self.views.insert(
-            id,
-            Entry { key, token, class, used: now, rows, known, grant, amendment, raised },
-        );
+        self.views.insert(id, Entry { key, token, class, used: now, known: Index(0), grant: None });
         self.of_class(class).insert((now, id));
         self.unconfirmed.insert(id, false);
         Some(id)
@@ -178,13 +174,15 @@ impl Table {
     }
 
     fn remove(&mut self, id: ViewId) -> Option<ViewKey> {
-        let Entry { key, class, used, rows, .. } = self.views.remove(&id)?;
+        let Entry { key, class, used, .. } = self.views.remove(&id)?;
         self.ids.remove(&key);
         self.of_class(class).remove(&(used, id));
         self.shown.remove(&key);
         self.unconfirmed.insert(id, false);
         self.removed.push(id);
-        self.size -= rows.map_or(0, |it| it.state().size());
+        if self.rows.get_mut(&key.1).is_some_and(|it| it.views.remove(&id) && it.views.is_empty()) {
+            self.size -= self.rows.remove(&key.1).map_or(0, |it| it.size());
+        }
         self.version += 1;
         Some(key)
     }
@@ -215,7 +213,7 @@ impl Table {
         is_cut_off: bool,
         is_used: impl Fn(ViewId) -> bool,
     ) {
-        let is_idle = |it: &Entry| match it.rows {
+        let is_idle = |it: &Entry| match it.grant {
             Some(_) => it.used + IDLE_MAX <= now && !is_cut_off,
             None => it.used + RENEW <= now,
         };
@@ -237,16 +235,17 @@ impl Table {
     ) {
         let &Changed { id, ref update, grant } = changed;
         let Some(entry) = self.views.get_mut(&id) else { return };
-        let rows = entry.rows.get_or_insert_with(|| Excerpt::new(entry.key.1.clone()).into());
-        self.size -= rows.state().size();
-        let is_applied = (update.is_whole || entry.known != Index(0)) && rows.apply(update).is_ok();
-        let (size, has_rows) = (rows.state().size(), !rows.is_empty() || bug!(V11));
+        let subject = entry.key.1.clone();
+        let rows = self
+            .rows
+            .entry(subject.clone())
+            .or_insert_with_key(|it| SharedRows::new(it.clone()).into());
+        self.size -= rows.size();
+        let is_intact = rows.update(id, update);
+        let (size, has_rows) = (rows.size(), !rows.original.is_empty() || bug!(V11));
         self.size += size;
         // The index of the empty state is zero.
-        (entry.known, entry.grant) = (update.at.max(Index(1)), grant);
-        if update.version() <= entry.raised {
-            entry.raised = entry.raised.next();
-        }
+        (entry.known, entry.grant) = (update.at.max(Index(1)), Some(grant));
         let class = Class { has_rows, ..entry.class };
         let is_added = class != entry.class && has_rows;
         self.unconfirmed.insert(id, false);
@@ -258,10 +257,16 @@ impl Table {
             && size_max < self.size
             && (self.evict(now, true) || self.evict(now, false))
         {}
-        if is_applied && has_place && self.size <= size_max {
-            self.show(id, knowledge, true);
-        } else {
+        if !has_place || size_max < self.size {
+            self.full_at = Some(now);
+        }
+        if !is_intact || size_max < self.size {
+            self.views_of(&subject).into_iter().for_each(|it| self.refuse(it, now + TOO_LARGE));
+        } else if !has_place {
             self.refuse(id, now + TOO_LARGE);
+        }
+        if self.amend_subject(&subject, knowledge).is_empty() {
+            self.show(id);
         }
         if !self.rendered.limit(size_max.saturating_sub(self.size)) {
             self.drop_rendered();
@@ -277,12 +282,10 @@ impl Table {
 
     fn drop_rendered(&mut self) {
         self.rendered = Arc::new(self.rendered.emptied());
-        for key in self.ids.keys() {
-            if let Some(Shown::Loaded { view, .. }) = self.shown.get_mut(key) {
-                *view = Arc::new(view.without_answers(&self.rendered));
-            }
+        for view in self.rows.values_mut().filter_map(|it| it.shown.as_mut()) {
+            *view = Arc::new(view.without_answers(&self.rendered));
         }
-        self.version += 1;
+        Vec::from_iter(self.views.keys().copied()).into_iter().for_each(|it| self.show(it));
     }
 
     /// Applies what the agent knows to the views of services, or only to those with an instance on `node`. Returns the
@@ -290,36 +293,44 @@ impl Table {
     pub(super) fn amend(&mut self, node: Option<&str>, knowledge: &Knowledge<'_>) -> Vec<ViewId> {
         let has_node =
             |rows: &Excerpt| node.is_none_or(|it| rows.state().all().node(it).1.is_some());
-        let views = self
-            .views
-            .iter()
-            .filter(|(_, it)| !it.class.is_of_keys && it.rows.as_deref().is_some_and(has_node));
-        let ids: Vec<_> = views.map(|(id, _)| *id).collect();
-        ids.into_iter().filter(|it| self.show(*it, knowledge, false)).collect()
+        let concerned =
+            self.rows.iter().filter(|(subject, it)| !is_of_keys(subject) && has_node(&it.original));
+        let subjects: Vec<_> = concerned.map(|it| it.0.clone()).collect();
+        subjects.iter().flat_map(|it| self.amend_subject(it, knowledge)).collect()
     }
 
-    /// Publishes a view if it `is_new`, or if it has another amendment. Returns whether it did.
-    fn show(&mut self, id: ViewId, knowledge: &Knowledge<'_>, is_new: bool) -> bool {
-        let Some(entry) = self.views.get_mut(&id) else { return false };
-        let Some(original) = &entry.rows else { return false };
-        let Amended { amendment, mut rows, mut before_failures } = knowledge.apply(original);
-        if amendment != entry.amendment {
-            entry.raised = entry.raised.max(entry.key.1.version(original.state())).next();
-            entry.amendment = amendment;
-        } else if !is_new {
-            return false;
+    /// Publishes the views of a subject if its rows or their amendment have changed. Returns these views.
+    fn amend_subject(&mut self, subject: &Subject, knowledge: &Knowledge<'_>) -> Vec<ViewId> {
+        let is_new =
+            self.rows.get_mut(subject).is_some_and(|it| it.amend(knowledge, &self.rendered));
+        let ids = if is_new { self.views_of(subject) } else { Vec::new() };
+        ids.iter().for_each(|it| self.show(*it));
+        ids
+    }
+
+    fn views_of(&self, subject: &Subject) -> Vec<ViewId> {
+        self.rows.get(subject).into_iter().flat_map(|it| &it.views).copied().collect()
+    }
+
+    /// Publishes a view, if a server has granted it.
+    fn show(&mut self, id: ViewId) {
+        if let Some(&Entry { ref key, used, grant: Some(grant), .. }) = self.views.get(&id)
+            && let Some(view) = self.rows.get(&key.1).and_then(|it| it.shown.clone())
+        {
+            self.shown.insert(key.clone(), Shown::Loaded { view, grant, renew_at: used + RENEW });
+            self.version += 1;
         }
-        before_failures.iter_mut().chain([&mut rows]).for_each(|it| it.raise_index(entry.raised));
-        let is_amended = entry.raised != Index(0);
-        let view = Arc::new(LocalView::new(
-            (rows, before_failures.map(Box::new)),
-            is_amended,
-            entry.grant,
-            &self.rendered,
-        ));
-        self.shown.insert(entry.key.clone(), Shown::Loaded { view, renew_at: entry.used + RENEW });
-        self.version += 1;
-        true
+    }
+
+    /// Drops the views of folders, for a server that does not know them.
+    pub(super) fn drop_folders(&mut self) {
+        let folders = self.ids.iter().filter(|it| matches!(it.0.1, Subject::Folder(_)));
+        Vec::from_iter(folders.map(|it| *it.1)).into_iter().for_each(|it| _ = self.remove(it));
+    }
+
+    /// Whether a view was lately refused for lack of room.
+    pub(super) fn is_full(&self, now: Instant) -> bool {
+        self.full_at.is_some_and(|it| now < it + TOO_LARGE * 5)
     }
 
     /// The views and the dropped views for the next poll. All views that have rows have the
@@ -349,6 +360,7 @@ impl Table {
     /// Makes the next update of each view a whole one. The views keep their rows until then.
     pub(super) fn forget_history(&mut self) {
         self.views.values_mut().for_each(|it| it.known = Index(0));
+        self.rows.values_mut().for_each(|it| it.has_history = false);
     }
 
     /// The shown version of a view.
@@ -361,7 +373,7 @@ impl Table {
 
     /// Whether a view exists, but has had no update yet.
     pub(super) fn is_loading(&self, id: ViewId) -> bool {
-        self.views.get(&id).is_some_and(|it| it.rows.is_none())
+        self.views.get(&id).is_some_and(|it| it.grant.is_none())
     }
 
     pub(super) const fn shown(&self) -> &Tree<ViewKey, Shown> {
@@ -386,6 +398,10 @@ impl Table {
     pub(super) fn may_expire(&self) -> bool {
         !self.views.is_empty() || !self.refused.is_empty()
     }
+}
+
+const fn is_of_keys(subject: &Subject) -> bool {
+    !matches!(subject, Subject::Service(_) | Subject::Node(_))
 }
 
 /// The memory of a view besides its rows.
@@ -505,5 +521,6 @@ mod tests {
             [(0, "a"), (1, "b"), (1, "c"), (2, "d")].map(|it| load(&mut table, it.0, it.1, 3_000));
         assert_eq!(ids.map(|it| table.get(it).is_some()), [false, true, false, true]);
         assert!(table.size() <= 3_000);
+        assert_eq!([2, 6].map(|it| table.is_full(at(it))), [true, false]);
     }
 }

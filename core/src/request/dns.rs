@@ -152,7 +152,7 @@ impl Attempt {
             let key = (self.token(view).map(|it| it.digest), subject);
             let terms = Terms { has_asked, max_stale: config.max_stale, shows_age: false };
             match views.find((view, now), &key, terms) {
-                Found::View(it) => Ok(it),
+                Found::View(it, _) => Ok(it),
                 Found::Later => Err(Elsewhere::View(key.1)),
                 Found::Server => Err(Elsewhere::Server),
             }

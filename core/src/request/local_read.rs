@@ -42,14 +42,14 @@ impl<A: Answers> Arrival<'_, A> {
         let Self { view, now, .. } = *self;
         let views = view.local_views.as_deref().filter(|_| self.from.is_none())?;
         let ViewTerms { is_cached, max_stale } = ViewTerms::of(request, read, &view.context)?;
-        let key = (request.token.map(|it| it.digest()), read.query.subject()?);
+        let key = views.key_of(request.token.map(|it| it.digest()), &read.query)?;
         let wait = |read| {
             let (subject, token) = (key.1.clone(), request.token.map(|it| it.owned()));
             Some(Step::Submit(Call::LookUp(Box::new(Lookup { subject, token, read }))))
         };
         let terms = Terms { has_asked: attempt.is_confirmed, max_stale, shows_age: true };
-        let local = match views.find((view, now), &key, terms) {
-            Found::View(local) => local,
+        let (local, grant) = match views.find((view, now), &key, terms) {
+            Found::View(local, grant) => (local, grant),
             Found::Later => return wait(None),
             Found::Server => return None,
         };
@@ -60,7 +60,7 @@ impl<A: Answers> Arrival<'_, A> {
             return if is_signal { None } else { wait(Some(read.clone())) };
         }
         read.set_time(view.wall(now));
-        attempt.accessor = local.grant.accessor;
+        attempt.accessor = grant.accessor;
         let mut answer = self.answer_from(views, local, read);
         let headers = &mut answer.response.headers;
         if is_cached {

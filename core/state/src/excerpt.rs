@@ -40,6 +40,10 @@ pub enum Subject {
     /// All keys with a prefix.
     #[n(4)]
     Prefix(#[cbor(n(0), with = "cbor::bytes")] Bytes),
+    /// The names of the keys with a prefix, up to the next `/`, as keys without values. Only servers that support
+    /// [format 3](crate::format) know it.
+    #[n(5)]
+    Folder(#[cbor(n(0), with = "cbor::bytes")] Bytes),
 }
 
 /// What makes an excerpt equal to the state at an index. Clones share the rows.
@@ -111,7 +115,7 @@ impl Subject {
             Self::Service(name) => catalog::Topic::health(name).into(),
             Self::Node(name) => catalog::Topic::node_services(name).into(),
             Self::Key(key) => kv::Topic::Key(key.clone()).into(),
-            Self::Prefix(prefix) => kv::Topic::Prefix(prefix.clone()).into(),
+            Self::Prefix(prefix) | Self::Folder(prefix) => kv::Topic::Prefix(prefix.clone()).into(),
         }
     }
 
@@ -119,7 +123,7 @@ impl Subject {
     pub fn name(&self) -> &[u8] {
         match self {
             Self::Service(name) | Self::Node(name) => name.as_bytes(),
-            Self::Key(key) | Self::Prefix(key) => key,
+            Self::Key(key) | Self::Prefix(key) | Self::Folder(key) => key,
         }
     }
 
@@ -133,7 +137,9 @@ impl Subject {
             Self::Node(name) => needs.read(Resource::Node, &**name),
             Self::Key(key) => needs.read(Resource::Key, key),
             Self::Prefix(prefix) if bug!(V05) => needs.read(Resource::Key, prefix),
-            Self::Prefix(prefix) => needs.all_below(Resource::Key, prefix, Access::Read),
+            Self::Prefix(prefix) | Self::Folder(prefix) => {
+                needs.all_below(Resource::Key, prefix, Access::Read)
+            }
         }
     }
 
@@ -153,6 +159,9 @@ impl Update {
             }
             Subject::Node(name) => Box::new(all.node(name).1.cloned().map(Row::Node).into_iter()),
             Subject::Key(key) => Box::new(all.kv_get(key).1.cloned().map(Row::Key).into_iter()),
+            Subject::Folder(prefix) => {
+                Box::new(all.kv_names(prefix, b"/", b"").map(kv::Entry::absent).map(Row::Key))
+            }
             Subject::Prefix(prefix) => {
                 let rows = || all.kv_from(prefix, prefix).map(|it| it.1);
                 // Finding that out by encoding would take three times `len_max` bytes.
@@ -175,9 +184,11 @@ impl Update {
     ) -> Option<Self> {
         let is_recent = state.restored_at() <= after && state.index.0 <= after.0 + ENTRIES_MAX;
         let rows = match subject {
-            Subject::Service(name) if is_recent => changed_instances(state, name, after),
-            Subject::Prefix(prefix) if is_recent => changed_keys(state, prefix, after),
-            Subject::Service(_) | Subject::Node(_) | Subject::Key(_) | Subject::Prefix(_) => None,
+            _ if !is_recent => None,
+            Subject::Service(name) => changed_instances(state, name, after),
+            Subject::Prefix(prefix) => changed_rows(state, prefix, after),
+            Subject::Folder(prefix) => changed_names(state, prefix, after),
+            Subject::Node(_) | Subject::Key(_) => None,
         };
         let changes = rows.and_then(|it| Self::new(state, subject, it, len_max));
         let changes = changes.map(|it| Self { is_whole: false, ..it });
@@ -238,14 +249,30 @@ fn instance_row<'a>(
 }
 
 /// `None`: the log of changes does not reach back to `after`, or is too long to be read.
-fn changed_keys<'a>(state: &'a Snapshot, prefix: &[u8], after: Index) -> Option<Rows<'a>> {
+fn changed_keys<'a>(
+    state: &'a Snapshot,
+    prefix: &[u8],
+    after: Index,
+) -> Option<BTreeSet<&'a [u8]>> {
     let log = state.kv_changes();
     let mut changes = log.back_to(after).map(|it| it.key());
     let keys = changes.by_ref().take(CHANGES_MAX).filter(|it| it.starts_with(prefix));
     let keys: BTreeSet<_> = keys.collect();
-    if changes.next().is_some() || !log.covers(after) && !bug!(V02) {
-        return None;
-    }
+    (changes.next().is_none() && (log.covers(after) || bug!(V02))).then_some(keys)
+}
+
+fn changed_names<'a>(state: &'a Snapshot, prefix: &'a [u8], after: Index) -> Option<Rows<'a>> {
+    let keys = changed_keys(state, prefix, after)?.into_iter();
+    let names: BTreeSet<_> = keys.map(|it| kv::names::cut(it, prefix.len(), b"/")).collect();
+    let row = |name| match state.all().kv_names(prefix, b"/", name).next() == Some(name) {
+        true => Row::Key(kv::Entry::absent(name)),
+        false => Row::NoKey(Bytes::copy_from_slice(name)),
+    };
+    Some(Box::new(names.into_iter().map(row)))
+}
+
+fn changed_rows<'a>(state: &'a Snapshot, prefix: &[u8], after: Index) -> Option<Rows<'a>> {
+    let keys = changed_keys(state, prefix, after)?;
     let row = |key| match state.all().kv_get(key).1 {
         Some(entry) => Row::Key(entry.clone()),
         None => Row::NoKey(Bytes::copy_from_slice(key)),

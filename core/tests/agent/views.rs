@@ -66,6 +66,22 @@ fn a_view_answers_as_a_server_does_and_without_a_call() {
 }
 
 #[test]
+fn the_view_of_a_folder_has_only_names_and_outlives_the_servers() {
+    const FOLDER: &str = "/v1/kv/a/?stale&keys&separator=/";
+    let mut world = datacenter(1);
+    (0..9).for_each(|n| _ = world.put("n1", &format!("/v1/kv/a/b/{n}"), &"v".repeat(9_000)));
+    let first = world.look_up(FOLDER);
+    let waiting = world.wait_after(FOLDER, &first);
+    world.put("n1", "/v1/kv/a/c", "");
+    assert_eq!(world.reply(waiting).body, r#"["a/b/","a/c"]"#);
+    world.stop("n1");
+    world.run(secs(30));
+    assert_eq!(world.look_up(FOLDER).body, r#"["a/b/","a/c"]"#);
+    let views = world.agent("c1").view().local_views.unwrap();
+    assert!(views.iter().all(|it| it.1.rows.state().size() < 1_000));
+}
+
+#[test]
 fn a_change_wakes_all_blocking_queries_of_a_view_with_one_delivery() {
     let mut world = datacenter(3);
     let first = world.look_up(WEB);

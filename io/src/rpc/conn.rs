@@ -297,7 +297,7 @@ impl<N: Net> Conn<N> {
         let mut outdated = pin!(outdated);
         let (limits, budget) = (self.rpc.0.limits, self.rpc.budget());
         // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
-        let (mut sent_at, mut silent_since) = (Instant::now(), None);
+        let (mut sent_at, mut silent_since, mut expects_answer) = (Instant::now(), None, true);
         let may_probe =
             self.rpc.0.probes.load(Ordering::Relaxed) && remote.preamble.answers_probes();
         // The task that probes the silent peer, and ends to give it up.
@@ -311,18 +311,18 @@ impl<N: Net> Conn<N> {
             if self.is_retired && self.pending.is_empty() && duplex.outgoing.is_empty() {
                 return Ended::Idle;
             }
-            if self.fill(&mut duplex.outgoing, remote) {
-                sent_at = Instant::now();
+            if let Some(is_acknowledged) = self.fill(&mut duplex.outgoing, remote) {
+                (sent_at, expects_answer) = (Instant::now(), is_acknowledged);
             } else if !self.pending.is_empty()
                 && sent_at + self.keepalive_max(may_probe) <= Instant::now()
             {
                 codec::encode(&Frame::Keepalive).put(&mut duplex.outgoing);
-                sent_at = Instant::now();
+                (sent_at, expects_answer) = (Instant::now(), true);
             }
             if std::mem::take(&mut self.doubts_handshake) {
                 return Ended::Outdated;
             }
-            if !duplex.outgoing.is_empty() {
+            if expects_answer && !duplex.outgoing.is_empty() {
                 silent_since = silent_since.or_else(|| Some(Instant::now()));
             }
             let probes = may_probe && !self.pending.is_empty();
@@ -421,10 +421,10 @@ impl<N: Net> Conn<N> {
         }
     }
 
-    /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.
-    fn fill(&mut self, outgoing: &mut BytesMut, remote: &Remote) -> bool {
+    /// Moves waiting frames into `outgoing`. If there were any, returns whether the peer acknowledges them.
+    fn fill(&mut self, outgoing: &mut BytesMut, remote: &Remote) -> Option<bool> {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
-        let mut filled = false;
+        let mut filled = None;
         let (origins, theirs) = (self.rpc.0.own_preamble.origins.load(), &remote.preamble);
         let kinship =
             Kinship::of(&origins, &theirs.datacenter, &theirs.clusters).min(remote.kinship);
@@ -449,7 +449,7 @@ impl<N: Net> Conn<N> {
                 Kind::Message => {}
             }
             queued.payload.put(outgoing);
-            filled = true;
+            filled = filled.max(Some(queued.is_acknowledged));
         }
         filled
     }

@@ -53,6 +53,8 @@ pub(super) struct Queued {
     len: usize,
     pub(super) kind: Kind,
     pub(super) is_poll: bool,
+    /// See [`Frame::is_acknowledged`].
+    pub(super) is_acknowledged: bool,
     /// How the recipient must be related to this agent at least.
     pub(super) kinship: Kinship,
     /// The agents that may receive the frame. `None`: all.
@@ -179,6 +181,7 @@ impl Queued {
             len,
             kind,
             is_poll,
+            is_acknowledged: frame.is_acknowledged(),
             kinship: match frame {
                 Frame::Request { call, .. } => call.kinship(),
                 Frame::Message(_) => Kinship::Own,

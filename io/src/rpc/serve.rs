@@ -281,7 +281,9 @@ impl Server {
         let mut rechecked = pin!(self.rpc.rechecked(remote.clone()));
         loop {
             let before = duplex.incoming.len();
-            let frames = self.decode(&mut duplex.incoming, &remote, &responses)?;
+            let mut frames = self.decode(&mut duplex.incoming, &remote, &responses)?;
+            timers.on_decoded(&frames, &duplex.incoming);
+            frames.retain(|it| !matches!(it, Frame::Keepalive));
             if frames.iter().any(|it| self.rpc.is_outside(it, ip)) {
                 return Err(Ended::Outside);
             }
@@ -333,7 +335,6 @@ impl Server {
         let mut frames = Vec::new();
         while let Some(payload) = frame::take(buffer, len_max)? {
             match codec::decode(&payload) {
-                Ok(Frame::Keepalive) => {}
                 // Connections between datacenters carry only the WAN channel, and no others carry it.
                 Ok(frame)
                     if frame
@@ -416,6 +417,8 @@ impl Sending {
 struct Timers {
     limits: Limits,
     read_at: Instant,
+    /// Whether bytes have arrived since the last decoding.
+    has_read: bool,
     sent_at: Instant,
     /// The time of the next keepalive, which confirms to the peer that its bytes have arrived.
     keepalive_at: Option<Instant>,
@@ -426,12 +429,26 @@ struct Timers {
 impl Timers {
     fn new(limits: Limits) -> Self {
         let now = Instant::now();
-        Self { limits, read_at: now, sent_at: now, keepalive_at: None, stuck_since: None }
+        Self {
+            limits,
+            read_at: now,
+            has_read: false,
+            sent_at: now,
+            keepalive_at: None,
+            stuck_since: None,
+        }
     }
 
     fn on_read(&mut self) {
-        self.read_at = Instant::now();
-        self.keepalive_at = self.keepalive_at.or(Some(self.sent_at + self.limits.keepalive_min));
+        (self.read_at, self.has_read) = (Instant::now(), true);
+    }
+
+    /// The bytes so far have given these frames, and the `rest` of an incomplete one.
+    fn on_decoded(&mut self, frames: &[Frame], rest: &[u8]) {
+        let needs_none = matches!((frames, rest), ([only], []) if !only.is_acknowledged());
+        if std::mem::take(&mut self.has_read) && !needs_none {
+            self.keepalive_at.get_or_insert(self.sent_at + self.limits.keepalive_min);
+        }
     }
 
     const fn on_written(&mut self) {

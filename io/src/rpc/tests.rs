@@ -484,6 +484,35 @@ async fn keepalives_keep_a_connection_open() {
 }
 
 #[tokio::test]
+async fn a_renewal_gets_no_keepalive_and_needs_none() {
+    ignore_stalls();
+    let limits = Limits { keepalive_max: WAIT_MAX, ..small_limits() };
+    let poll = |millis| {
+        let hold = Duration::from_millis(millis);
+        request(
+            1,
+            Call::Poll(Box::new(tribune_core::subscription::Poll { hold, ..Default::default() })),
+        )
+    };
+    let (mut peer, (mut pool, _, mut results)) = (Listener::start(limits).await, pool(limits));
+    send(&mut pool, &peer, &poll(800));
+    peer.receive(1).await;
+    tokio::time::sleep(limits.silence_max * 2).await;
+    peer.respond(1, reply(1));
+    assert_eq!(result(&mut results).await, (CallId(1), reply(1)));
+
+    let mut stream = TcpStream::connect(peer.addr).await.unwrap();
+    let bytes = &mut BytesMut::new();
+    stream.write_all(&Preamble::new(ServerId(1), "dc1").encode()).await.unwrap();
+    Preamble::read(&mut stream, bytes).await.unwrap();
+    for (millis, is_acknowledged) in [(800, false), (1_500, true)] {
+        frame::write(&mut stream, &cbor::encode(&poll(millis))).await.unwrap();
+        let keepalive = timeout(limits.silence_max, frame::read(&mut stream, bytes, 99)).await;
+        assert_eq!(keepalive.is_ok(), is_acknowledged);
+    }
+}
+
+#[tokio::test]
 async fn queued_messages_are_sent_when_the_pool_is_closed() {
     let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(Limits::default());

@@ -221,6 +221,9 @@ fn queries(subject: &Subject) -> Vec<Query> {
         }
         Subject::Node(_) => Vec::new(),
         Subject::Key(key) => vec![kv::Query::One { key: key.clone(), raw: false }.into()],
+        Subject::Folder(prefix) => {
+            vec![kv::Query::Names { prefix: prefix.clone(), separator: "/".into() }.into()]
+        }
         Subject::Prefix(prefix) => vec![kv::Query::Prefix { prefix: prefix.clone() }.into()],
     }
 }
@@ -238,6 +241,8 @@ fn content(state: &Snapshot, subject: &Subject) -> Vec<Index> {
         }
         Subject::Node(name) => all.node(name).1.map(|it| it.modify).into_iter().collect(),
         Subject::Key(key) => all.kv_get(key).1.map(|it| it.modify()).into_iter().collect(),
-        Subject::Prefix(prefix) => all.kv_from(prefix, prefix).map(|it| it.1.modify()).collect(),
+        Subject::Prefix(prefix) | Subject::Folder(prefix) => {
+            all.kv_from(prefix, prefix).map(|it| it.1.modify()).collect()
+        }
     }
 }

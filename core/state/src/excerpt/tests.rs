@@ -8,7 +8,9 @@ use crate::{Status, Store};
 fn subjects() -> Vec<Subject> {
     let services = SERVICES.map(|it| Subject::Service(fold(it)));
     let keys = ["", "a", "a/", "a/b", "b/a/"].map(Bytes::from);
-    let keys = keys.into_iter().flat_map(|it| [Subject::Key(it.clone()), Subject::Prefix(it)]);
+    let keys = keys.into_iter().flat_map(|it| {
+        [Subject::Key, Subject::Prefix, Subject::Folder].map(|kind| kind(it.clone()))
+    });
     services.into_iter().chain(keys).chain([Subject::Node("n1".into())]).collect()
 }
 
@@ -25,6 +27,13 @@ fn answers(state: &Snapshot, subject: &Subject) -> String {
         }
         Subject::Node(name) => format!("{:?}", all.node(name).1),
         Subject::Key(key) => format!("{:?}", all.kv_get(key).0) + &rows(all.kv_get(key).1),
+        Subject::Folder(prefix) => {
+            format!(
+                "{} {:?}",
+                all.kv_list(prefix).0,
+                Vec::from_iter(all.kv_names(prefix, b"/", b""))
+            )
+        }
         Subject::Prefix(prefix) => {
             let (index, entries) = all.kv_list(prefix);
             format!("{index}") + &rows(entries.map(|it| it.1))

@@ -51,6 +51,48 @@ fn a_revocation_ends_the_view_and_its_blocking_queries() {
 }
 
 #[test]
+fn tokens_share_the_rows_of_a_view_and_a_revoked_one_gets_no_later_change() {
+    let mut world = with_keys();
+    let tokens = [(); 3].map(|()| world.token(READER));
+    world.run(secs(1));
+    let waiting = tokens.each_ref().map(|it| {
+        let first = world.get("c9", &it.secret, KEYS);
+        assert_eq!(first.accessor.unwrap().to_string(), it.accessor);
+        world.begin(
+            "c9",
+            &it.secret,
+            Get,
+            &format!("{KEYS}&index={}", first.meta.unwrap().index),
+            "",
+        )
+    });
+    world.set_cut_off("c9", true);
+    world.revoke(&tokens[0]);
+    world.send("n1", ROOT, Put, "kv/a/3", "");
+    world.set_cut_off("c9", false);
+    world.run(secs(30));
+    let answers =
+        waiting.map(|it| world.reply(it)).map(|it| (it.status, text(&it).contains("a/3")));
+    assert_eq!(answers, [(403, false), (200, true), (200, true)]);
+    let views = world.agent("c9").view().local_views.unwrap();
+    let [one, other] = Vec::from_iter(views.iter())[..] else { panic!("{views:?}") };
+    assert!(std::ptr::eq(one.1, other.1));
+}
+
+#[test]
+fn steady_lookups_seldom_wait_for_a_confirmation() {
+    let mut world = with_keys();
+    let mut waits = 0;
+    for _ in 0..150 {
+        let sent = world.begin("c9", ROOT, Get, KEYS, "");
+        waits += u32::from(!world.is_answered(&sent));
+        assert!(world.end(sent).meta.unwrap().last_contact < secs(2));
+        world.run(secs(1) / 10);
+    }
+    assert!(waits <= 3, "{waits} lookups have waited, in the time of 16 leases");
+}
+
+#[test]
 fn without_servers_the_down_policy_and_the_expiry_of_its_token_limit_a_view() {
     for (down_policy, want) in [(DownPolicy::ExtendCache, [200, 500]), (DownPolicy::Deny, [500; 2])]
     {

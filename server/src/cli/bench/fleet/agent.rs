@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Call, CallId, Frame, Reply, RpcError};
-use tribune_core::subscription::{Delivery, HOLD, LEASE, Poll, Updates, ViewId, Wanted};
+use tribune_core::subscription::{Delivery, HOLD, LEASE, Poll, Renewal, Updates, ViewId, Wanted};
+use tribune_io::clock::Clock;
 use tribune_io::entropy;
 use tribune_io::net::TokioNet;
 use tribune_io::rpc::{CallResult, Limits, Pool, Preamble, Rpc};
@@ -103,14 +104,19 @@ impl Agent {
     /// Polls until that fails. Reports once that the agent has all its views.
     async fn follow(&mut self, line: &mut Line, reports: &mut Option<&Reports>) -> FleetError {
         let (mut sequence, mut is_held, mut confirm_at) = (0, false, Instant::now());
+        let (clock, mut renewal) = (Clock::start(), Renewal::default());
         let mut unreported: BTreeSet<usize> = (0..self.views.len()).collect();
         loop {
             sequence += 1;
-            let poll = self.poll(sequence, is_held, &unreported);
+            let hold =
+                if is_held { renewal.hold(clock.now()).unwrap_or(HOLD) } else { Duration::ZERO };
+            let poll = self.poll(sequence, hold, &unreported);
             let deadline = Instant::now() + poll.hold + self.fleet.run.flags.timeout;
             let result = tokio::select! {
                 result = line.call(Call::Poll(Box::new(poll)), deadline) => result,
                 () = sleep_until(confirm_at), if is_held && self.fleet.run.flags.confirm => {
+                    let now = clock.now();
+                    renewal.on_lookup(now, now);
                     is_held = false;
                     continue;
                 }
@@ -127,20 +133,20 @@ impl Agent {
         }
     }
 
-    fn poll(&self, sequence: u64, is_held: bool, unreported: &BTreeSet<usize>) -> Poll {
+    fn poll(&self, sequence: u64, hold: Duration, unreported: &BTreeSet<usize>) -> Poll {
         let wanted = |&view: &usize| {
             let (service, known) = self.views[view];
             Wanted {
                 id: ViewId(view as u64),
                 known: if known == Index(0) { known } else { known.max(self.through) },
                 subject: Subject::Service(self.fleet.name(service).into()),
-                token: None,
+                token: self.fleet.token(),
             }
         };
         Poll {
             sequence,
             is_first: sequence == 1,
-            hold: if is_held { HOLD } else { Duration::ZERO },
+            hold,
             cluster: self.cluster,
             floor: self.views.iter().map(|it| it.1).fold(self.through, Index::max),
             views: unreported.iter().map(wanted).collect(),

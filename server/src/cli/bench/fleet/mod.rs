@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tribune_base::id::Index;
+use tribune_base::secret::Secret;
 use tribune_core::rpc::{Call, Reply, RpcError, SyncTokens};
 use tribune_state::{Check, Command, Deregistration, Entry, Registration, Service, Status};
 
@@ -42,7 +43,9 @@ pub(super) enum FleetError {
         "{0}. The servers need plain connections, no gossip key, and a higher limits.rpc_max_conns_per_client"
     )]
     Rpc(#[from] RpcError),
-    #[error("the servers refuse a view: it is too large, or they have access control")]
+    #[error(
+        "the servers refuse a view: it is too large, or the token may not read the service and all nodes"
+    )]
     Refused,
     #[error("the servers refuse a write: {0}")]
     Write(String),
@@ -82,6 +85,10 @@ async fn ask(run: &Run, path: &str) -> Result<Value, BenchError> {
 impl Fleet {
     fn agents(&self) -> usize {
         self.run.flags.agents.get().into()
+    }
+
+    fn token(&self) -> Option<Secret> {
+        self.run.api.token().map(|it| Secret(it.to_owned()))
     }
 
     fn services(&self) -> usize {
@@ -178,7 +185,11 @@ impl Fleet {
         (agent, command): (usize, Command),
     ) -> Result<Index, FleetError> {
         let (node, command) = (self.name(agent), Entry::from(command).encode());
-        let call = Call::Sync { node, command, tokens: SyncTokens::default() };
+        let call = Call::Sync {
+            node,
+            command,
+            tokens: SyncTokens { agent: self.token(), commands: Vec::new() },
+        };
         let reply = line.call(call, Instant::now() + self.run.flags.timeout).await?;
         let Reply::Committed(mut results) = reply else { return Err(RpcError::Unsupported.into()) };
         let committed = results.pop().ok_or(RpcError::Unsupported)??;

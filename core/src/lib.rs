@@ -69,6 +69,7 @@ pub mod output;
 mod pending;
 mod pool_kind;
 mod problems;
+mod rechecks;
 mod render;
 mod reply;
 pub mod request;

@@ -1,5 +1,7 @@
 //! Requests that the agent has not replied to. Each gets exactly one reply.
 
+use std::collections::BTreeSet;
+
 use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, ServiceRead};
 use tribune_api::error::Error;
@@ -14,6 +16,7 @@ use tribune_local::{ChangeSeq, LocalServices, SyncId};
 use tribune_state::receipt::Mark;
 
 use crate::deadlines::Deadlines;
+use crate::rechecks::Rechecks;
 use crate::reply::{Reply, Restart};
 use crate::rpc::IncomingId;
 
@@ -194,16 +197,21 @@ pub(crate) struct PendingRequests {
     pending: IdMap<RequestId, (Box<Pending>, Instant)>,
     /// Invariant: exactly the deadlines of `pending` that are not [`Instant::NEVER`].
     deadlines: Deadlines<RequestId>,
-    /// How many requests wait for `Pending::Apply`. With this, a commit costs nothing while there are none.
-    applying: usize,
-    /// How many requests wait for this agent's own services.
-    local: usize,
+    /// The requests that are [`Pending::Apply`], by their entry.
+    applying: BTreeSet<(Index, RequestId)>,
+    /// The requests that wait for this agent's own services.
+    local: BTreeSet<RequestId>,
+    /// The requests that are [`Pending::Leader`].
+    held: BTreeSet<RequestId>,
+    /// The number of requests that are [`Pending::Change`], and their tokens.
+    changes: usize,
+    pub(crate) rechecks: Rechecks<RequestId>,
 }
 
 impl PendingRequests {
     /// Stores what a request waits for, until `deadline`.
     pub(crate) fn wait(&mut self, id: RequestId, pending: Pending, deadline: Instant) {
-        self.count(&pending, 1);
+        self.index(id, &pending, true);
         let before = self.pending.insert(id, (Box::new(pending), deadline));
         assert!(before.is_none(), "{id:?} waits for two things");
         if deadline != Instant::NEVER {
@@ -234,16 +242,30 @@ impl PendingRequests {
         if deadline != Instant::NEVER {
             self.deadlines.remove(deadline, id);
         }
-        self.count(&pending, -1);
+        self.index(id, &pending, false);
         Some(*pending)
     }
 
-    fn count(&mut self, pending: &Pending, change: isize) {
-        let count = match pending {
-            Pending::Apply { .. } => &mut self.applying,
-            Pending::Settling { .. } | Pending::LocalChange(_) => &mut self.local,
-            Pending::Leader(_)
-            | Pending::Commit { .. }
+    /// Adds a request to the index for its kind, or removes it.
+    fn index(&mut self, id: RequestId, pending: &Pending, is_added: bool) {
+        fn update<T: Ord>(set: &mut BTreeSet<T>, item: T, is_added: bool) {
+            _ = if is_added { set.insert(item) } else { set.remove(&item) };
+        }
+        match pending {
+            Pending::Apply { index, .. } => update(&mut self.applying, (*index, id), is_added),
+            Pending::Settling { .. } | Pending::LocalChange(_) => {
+                update(&mut self.local, id, is_added)
+            }
+            Pending::Leader(_) => update(&mut self.held, id, is_added),
+            Pending::Change(it) => {
+                self.changes = if is_added { self.changes + 1 } else { self.changes - 1 };
+                match it.read.caller.as_ref().and_then(|it| it.token) {
+                    Some(token) if is_added => self.rechecks.insert(token, id),
+                    Some(token) => self.rechecks.remove(token, id),
+                    None => {}
+                }
+            }
+            Pending::Commit { .. }
             | Pending::Renewal { .. }
             | Pending::ForwardedWrite(..)
             | Pending::ForwardedOperatorCall(_)
@@ -252,17 +274,20 @@ impl PendingRequests {
             | Pending::Leave
             | Pending::Confirmation(_)
             | Pending::Failover(_)
-            | Pending::Change(_)
             | Pending::Lock
             | Pending::Rendering(_)
-            | Pending::Forwarded => return,
-        };
-        *count = count.strict_add_signed(change);
+            | Pending::Forwarded => {}
+        }
     }
 
-    /// Whether any request waits for an entry to be applied.
-    pub(crate) const fn waits_for_apply(&self) -> bool {
-        self.applying != 0
+    /// The first request that waits for an entry up to `applied`.
+    pub(crate) fn first_applied(&self, applied: Index) -> Option<RequestId> {
+        self.applying.first().filter(|it| it.0 <= applied).map(|it| it.1)
+    }
+
+    /// The requests that wait for a leader, in the order of their arrival.
+    pub(crate) fn held(&self) -> Vec<RequestId> {
+        self.held.iter().copied().collect()
     }
 
     /// Removes the requests whose change of `local` is on the disk and in the catalog, and those whose service
@@ -272,17 +297,16 @@ impl PendingRequests {
         local: &LocalServices,
         has_acl: bool,
     ) -> Vec<(RequestId, Reply)> {
-        if self.local == 0 {
-            return Vec::new();
-        }
         let settled = |change| {
             let settled = local.is_settled(change);
             settled.saved && settled.synced
         };
-        let ids = self.waiting(|it| {
+        let is_due = |it: &Pending| {
             matches!(it, Pending::Settling { change, .. } if settled(*change))
                 || matches!(it, Pending::LocalChange(read) if !read.is_known(local))
-        });
+        };
+        let ids = self.local.iter().copied().filter(|it| self.get(*it).is_some_and(is_due));
+        let ids: Vec<_> = ids.collect();
         let taken = ids.into_iter().map(|id| match self.take(id) {
             Some(Pending::Settling { response, .. }) => (id, response.into()),
             Some(Pending::LocalChange(_)) if has_acl => (id, Restart::Outdated.into()),
@@ -292,14 +316,18 @@ impl PendingRequests {
         taken.collect()
     }
 
-    /// The requests whose `Pending` is `wanted`, in the order of their arrival.
+    /// The requests whose `Pending` is `wanted`, in the order of their arrival. This visits all requests.
     pub(crate) fn waiting(&self, wanted: impl Fn(&Pending) -> bool) -> Vec<RequestId> {
         self.pending.keys_where(|(it, _)| wanted(it))
     }
 
+    pub(crate) fn get(&self, id: RequestId) -> Option<&Pending> {
+        self.pending.get(id).map(|it| &*it.0)
+    }
+
     /// Whether a request waits for a change of the state.
     pub(crate) fn is_parked(&self, id: RequestId) -> bool {
-        self.pending.get(id).is_some_and(|(it, _)| matches!(**it, Pending::Change(_)))
+        matches!(self.get(id), Some(Pending::Change(_)))
     }
 
     /// Whether a request has no reply.
@@ -313,8 +341,8 @@ impl PendingRequests {
     }
 
     /// The number of requests that wait for a change of the state.
-    pub(crate) fn count_changes(&self) -> usize {
-        self.waiting(|it| matches!(it, Pending::Change(_))).len()
+    pub(crate) const fn count_changes(&self) -> usize {
+        self.changes
     }
 
     /// Removes the first request whose deadline has passed.
@@ -323,8 +351,8 @@ impl PendingRequests {
         Some((id, self.take(id).expect("a deadline belongs to a request")))
     }
 
-    /// The earliest deadline.
+    /// The earliest deadline, or the next check of permissions.
     pub(crate) fn poll_timeout(&self) -> Instant {
-        self.deadlines.first()
+        self.deadlines.first().min(self.rechecks.poll_timeout())
     }
 }

@@ -33,6 +33,7 @@ use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
+use tribune_state::acl::Revision;
 use tribune_state::receipt::{Fate, Mark};
 use tribune_state::{Outcome, Store};
 
@@ -291,15 +292,17 @@ impl Server {
 
     /// The settings of access control have changed.
     pub(crate) fn on_acl_settings(&mut self, cx: &mut Cx, membership: &mut Membership) {
-        self.recheck_permissions(cx);
+        self.reads.on_acl_settings(cx);
+        self.recheck_permissions(cx, &Revision::ALL);
         self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
     }
 
-    /// Examines all that waits with the permissions of a token.
-    fn recheck_permissions(&mut self, cx: &mut Cx) {
+    /// Begins to examine what waits with the revised tokens.
+    fn recheck_permissions(&mut self, cx: &mut Cx, revision: &Revision) {
+        cx.pending.rechecks.on_revision(revision);
         self.reads.restart_outdated(cx, &self.replica);
-        self.locks.recheck();
-        self.publisher.recheck();
+        self.locks.on_revision(revision);
+        self.publisher.on_revision(revision);
         self.token_watches.recheck();
     }
 
@@ -541,8 +544,7 @@ impl Server {
     ) {
         let (mut has_configuration, mut has_new_term) = (false, false);
         let restored_at = self.replica.view().restored_at();
-        let (had_acl, revised) =
-            (self.replica.view().has_acl(), self.replica.view().acl_status().revised);
+        let had_acl = self.replica.view().has_acl();
         let answer_max = cx.config().context.limits.doubled().answer;
         for entry in entries {
             self.replica.advance(entry.id.index);
@@ -570,8 +572,8 @@ impl Server {
                 Payload::Empty => has_new_term = true,
             }
         }
-        if revised != self.replica.view().acl_status().revised {
-            self.recheck_permissions(cx);
+        if let Some(revision) = self.replica.take_revision() {
+            self.recheck_permissions(cx, &revision);
             if !had_acl {
                 local.retry_sync(cx.now());
             }
@@ -693,7 +695,8 @@ impl Server {
     fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
-        self.recheck_permissions(cx);
+        self.recheck_permissions(cx, &Revision::ALL);
+        self.locks.recheck();
         self.reads.recheck_parked(cx, &self.replica);
         self.publisher.on_replaced();
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);

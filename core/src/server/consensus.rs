@@ -275,7 +275,7 @@ impl Consensus {
     /// Returns the requests that wait for a leader.
     pub(crate) fn release(&mut self, cx: &mut Cx) -> Vec<(RequestId, ServerRequest)> {
         self.retry_at = Instant::NEVER;
-        let ids = cx.pending.waiting(|it| matches!(it, Pending::Leader(_)));
+        let ids = cx.pending.held();
         let take = |id| match cx.pending.take(id) {
             Some(Pending::Leader(request)) => (id, request),
             other => unreachable!("{id:?} waited for a leader, and now for {other:?}"),

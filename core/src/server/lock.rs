@@ -13,6 +13,7 @@ use tribune_api::kv::LockWait;
 use tribune_base::bug;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, Instant};
+use tribune_state::acl::Revision;
 use tribune_state::entry::Envelope;
 use tribune_state::kv::{self, Command, LockRequest, Progress, Ticket};
 use tribune_state::receipt::Mark;
@@ -23,6 +24,7 @@ use super::replica::Replica;
 use super::write::Writes;
 use crate::cx::Cx;
 use crate::pending::{Pending, RequestId};
+use crate::rechecks::Rechecks;
 use crate::reply::Reply;
 use crate::rpc::incoming::CommandResult;
 use crate::rpc::{Committed, Proposal, RpcError};
@@ -39,6 +41,8 @@ pub(crate) struct LockWaits {
     unapplied: BTreeSet<(Index, RequestId)>,
     /// The requests that may be able to take a step.
     woken: BTreeSet<RequestId>,
+    /// Invariant: the tokens of `waits`.
+    rechecks: Rechecks<RequestId>,
 }
 
 /// One request. Its client is [`Pending::Lock`], unless it has disconnected or got an error.
@@ -85,6 +89,9 @@ impl LockWaits {
     ) {
         let LockWait { request, caller, pretty, .. } = call;
         self.by_session.insert((request.session, id));
+        if let Some(token) = caller.token {
+            self.rechecks.insert(token, id);
+        }
         let wait = Wait {
             id,
             caller,
@@ -123,7 +130,11 @@ impl LockWaits {
         }
     }
 
-    /// The leader or permissions have changed, or a snapshot has replaced the state.
+    pub(crate) fn on_revision(&mut self, revision: &Revision) {
+        self.rechecks.on_revision(revision);
+    }
+
+    /// The leader has changed, or a snapshot has replaced the state.
     pub(crate) fn recheck(&mut self) {
         self.woken.extend(self.waits.keys());
     }
@@ -149,6 +160,7 @@ impl LockWaits {
         let applied = self.unapplied.extract_if(..=(replica.view().index(), last), |_| true);
         self.woken.extend(applied.map(|it| it.1));
         self.woken.extend(self.timers.range(..=(cx.now(), last)).map(|it| it.1));
+        self.woken.extend(self.rechecks.take_slice(cx.now()));
 
         let any = !self.woken.is_empty();
         while let Some(id) = self.woken.pop_first() {
@@ -164,6 +176,9 @@ impl LockWaits {
             }
             if wait.stage == Stage::Done {
                 self.by_session.remove(&(wait.request.session, id));
+                if let Some(token) = wait.caller.token {
+                    self.rechecks.remove(token, id);
+                }
                 self.waits.remove(&id);
             } else {
                 wait.wake_at = wait.poll_timeout(cx);
@@ -174,7 +189,7 @@ impl LockWaits {
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
-        self.timers.first().map_or(Instant::NEVER, |it| it.0)
+        self.timers.first().map_or(Instant::NEVER, |it| it.0).min(self.rechecks.poll_timeout())
     }
 }
 

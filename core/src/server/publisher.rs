@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribune_api::plan::Consistency;
 use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
+use tribune_state::acl::Revision;
 use tribune_state::{ChangedTopic, Snapshot};
 
 use self::feeds::Feeds;
@@ -36,10 +37,6 @@ pub(crate) struct Publisher {
     ahead: Vec<u64>,
     /// When the pauses for all rounds so far end.
     busy_until: Instant,
-    /// Whether permissions may have changed.
-    needs_recheck: bool,
-    /// The earliest time to check those of all subscribers.
-    next_recheck: Instant,
     next_sweep: Instant,
 }
 
@@ -118,8 +115,8 @@ impl Publisher {
     }
 
     /// Tokens, policies or the settings of access control have changed.
-    pub(crate) fn recheck(&mut self) {
-        self.needs_recheck = !self.subscribers.is_empty();
+    pub(crate) fn on_revision(&mut self, revision: &Revision) {
+        self.feeds.rechecks.on_revision(revision);
     }
 
     /// Answers the polls that are due, as far as the pauses allow. Call this after the inputs of a step.
@@ -163,11 +160,11 @@ impl Publisher {
             due.push(connection);
         });
         let pause = times(PAUSE_PER_READER, due.len());
-        if self.needs_recheck && self.next_recheck <= now {
-            self.needs_recheck = false;
-            self.next_recheck = now + times(PAUSE_PER_RECHECK, self.subscribers.len());
-            for (connection, it) in &mut self.subscribers {
-                due.extend(it.views.recheck(cx, replica, &mut self.feeds).then_some(*connection));
+        for (connection, token) in self.feeds.rechecks.take_slice(now) {
+            if let Some(it) = self.subscribers.get_mut(&connection)
+                && it.views.recheck(cx, replica, &mut self.feeds, token..=token)
+            {
+                due.push(connection);
             }
         }
         let index = replica.view().index();
@@ -207,7 +204,7 @@ impl Publisher {
                     (news.len + 4 * std::mem::take(&mut self.feeds.work)) >> 10,
                 );
                 let (News { changed, refused, has_more, .. }, until) =
-                    (news, *arrived + poll.hold.min(HOLD));
+                    (news, hold_end(*arrived, poll));
                 let is_due = until <= now || !changed.is_empty() || !refused.is_empty();
                 let updates = Updates {
                     cluster: consensus.cluster(),
@@ -246,7 +243,7 @@ impl Publisher {
         let times = [
             has_work.then_some(Instant::START),
             self.deadlines.first().map(|it| it.0),
-            self.needs_recheck.then_some(self.next_recheck),
+            Some(self.feeds.rechecks.poll_timeout()),
         ];
         times
             .into_iter()
@@ -298,10 +295,17 @@ fn take_news(
         views.clear(feeds);
     }
     // Tokens also end with time.
-    views.recheck(cx, replica, feeds);
+    views.recheck(cx, replica, feeds, ..);
     poll.dropped.drain(..).for_each(|it| views.remove(feeds, it));
     std::mem::take(&mut poll.views).into_iter().for_each(|it| views.want(cx, replica, feeds, it));
     views.news(cx, replica, feeds)
+}
+
+/// When a poll without news is answered. A fleet renews its leases all the time, so these replies go out together.
+fn hold_end(arrived: Instant, poll: &Poll) -> Instant {
+    let end = arrived + poll.hold.min(HOLD);
+    let after_tick = end.since_start().subsec_nanos() % RENEWAL_TICK.subsec_nanos();
+    if poll.is_renewal() { end - Duration::new(0, after_tick) } else { end }
 }
 
 fn respond(cx: &mut Cx, to: IncomingId, result: Result<Delivery, RpcError>) {
@@ -318,9 +322,6 @@ const PAUSE_PER_VIEW: Duration = Duration::from_micros(2);
 const PAUSE_PER_KIB: Duration = Duration::from_micros(2);
 const PAUSE_PER_READER: Duration = Duration::from_nanos(250);
 
-/// The pause between two checks of all permissions, for each subscriber.
-const PAUSE_PER_RECHECK: Duration = Duration::from_micros(10);
-
 /// The work of one round for each queue.
 const ROUND: Duration = Duration::from_millis(2);
 
@@ -329,6 +330,8 @@ const CREDIT: Duration = Duration::from_millis(1);
 
 /// How long a poll waits for the entries that its agent has got from another server.
 const CATCH_UP_MAX: Duration = Duration::from_millis(300);
+
+const RENEWAL_TICK: Duration = Duration::from_millis(10);
 
 /// How long a subscriber without a poll is remembered.
 const ABSENT_MAX: Duration = Duration::from_secs(10);

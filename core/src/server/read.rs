@@ -158,15 +158,23 @@ impl Reads {
         self.wake(cx, replica, woken, Cause::Restore);
     }
 
-    /// Restarts the parked reads whose permissions have changed.
+    /// Restarts those of the next parked reads whose permissions have changed.
     pub(crate) fn restart_outdated(&mut self, cx: &mut Cx, replica: &Replica) {
-        if bug!(A13) {
-            return;
-        }
-        for id in cx
-            .pending
-            .waiting(|it| matches!(it, Pending::Change(it) if it.is_outdated(cx, replica)))
-        {
+        let now = cx.now();
+        let mut ids = cx.pending.rechecks.take_slice(now);
+        ids.retain(|id| matches!(cx.pending.get(*id), Some(Pending::Change(it)) if it.is_outdated(cx, replica)));
+        self.restart(cx, ids);
+    }
+
+    /// Restarts all parked reads that began in another mode of access control.
+    pub(crate) fn on_acl_settings(&mut self, cx: &mut Cx) {
+        let ids =
+            cx.pending.waiting(|it| matches!(it, Pending::Change(it) if it.mode != cx.acl().mode));
+        self.restart(cx, ids);
+    }
+
+    fn restart(&mut self, cx: &mut Cx, ids: Vec<RequestId>) {
+        for id in ids.into_iter().filter(|_| !bug!(A13)) {
             self.cancel(id);
             cx.pending.take(id);
             cx.reply(id, Restart::Outdated);
@@ -175,12 +183,7 @@ impl Reads {
 
     /// Answers the reads whose entries are applied now.
     pub(crate) fn on_applied(&mut self, cx: &mut Cx, consensus: &mut Consensus, replica: &Replica) {
-        if !cx.pending.waits_for_apply() {
-            return;
-        }
-        let applied = replica.applied();
-        let ready = |it: &Pending| matches!(it, Pending::Apply { index, .. } if *index <= applied);
-        for id in cx.pending.waiting(ready) {
+        while let Some(id) = cx.pending.first_applied(replica.applied()) {
             if let Some(Pending::Apply { read, .. }) = cx.pending.take(id) {
                 self.evaluate_or_park(cx, consensus, replica, id, read);
             }
@@ -225,6 +228,7 @@ impl Reads {
 
     /// Answers the clients whose wait time has passed, or who would miss a change at this server.
     pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
+        self.restart_outdated(cx, replica);
         if self.sweep_at(consensus) <= cx.now() {
             self.fail_without_leader(cx, consensus);
         }
@@ -302,11 +306,10 @@ impl Reads {
         let (read, watch) = (&pending.read, WatchId(id.0));
         let signal = read.signal(state);
         if self.versions.waits(state, read) {
-            self.watches.park(
-                watch,
-                signal.unwrap_or_else(|| read.query.topic()),
-                pending.deadline,
-            );
+            let topics = read.narrow_topics(state);
+            let topics =
+                topics.unwrap_or_else(|| vec![signal.unwrap_or_else(|| read.query.topic())]);
+            self.watches.park_for_any(watch, topics, pending.deadline);
         } else {
             let Some(signal) = signal else { return Some(pending) };
             let Err(next_round) = self.pace.admit(cx.now()) else { return Some(pending) };

@@ -23,12 +23,18 @@ pub(crate) struct Replica {
     store: Store,
     /// The last applied entry. It may have changed nothing.
     applied: Index,
+    acl: acl::Watch,
 }
 
 impl Replica {
     /// The state of a snapshot that ends with the entry at `applied`.
-    pub(crate) const fn new(store: Store, applied: Index) -> Self {
-        Self { store, applied }
+    pub(crate) fn new(store: Store, applied: Index) -> Self {
+        Self { acl: acl::Watch::new(store.view()), store, applied }
+    }
+
+    /// The tokens whose permissions may have changed since the last call.
+    pub(crate) fn take_revision(&mut self) -> Option<acl::Revision> {
+        self.acl.revised(self.store.view())
     }
 
     /// Marks an entry as applied.

@@ -12,6 +12,7 @@ mod forgery;
 mod identity;
 mod late_news;
 mod lock;
+mod narrow;
 mod own_writes;
 mod peer;
 mod query;

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tribune_base::id::Index;
+use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::{Subject, Update};
 use tribune_state::{ChangedTopic, Snapshot, WatchId, Watches};
 
+use crate::rechecks::Rechecks;
 use crate::subscription::ViewId;
 
 /// A view of a subscriber: the connection of the agent, and the view's number there.
@@ -27,6 +29,8 @@ pub(super) struct Feeds {
     kept_len: usize,
     /// The work for updates since its owner has reset it, as the number of bytes that take as long to encode.
     pub(super) work: usize,
+    /// The tokens of the readers, each with its connection. `None` is the anonymous one.
+    pub(super) rechecks: Rechecks<(u64, Option<Digest>)>,
 }
 
 #[derive(Debug)]

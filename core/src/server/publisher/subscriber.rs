@@ -1,12 +1,14 @@
 //! The views of one agent at its server: their tokens, and what they lack.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 
 use tribune_acl::{Access, Caller, Resource};
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::secret::{Digest, Secret};
 use tribune_state::WatchId;
+use tribune_state::acl::ANONYMOUS_SECRET;
 use tribune_state::excerpt::Subject;
 
 use super::feeds::{Feeds, Lack};
@@ -83,7 +85,9 @@ impl Views {
                 cx.config().context.state_max,
             )
         {
-            self.callers.insert(token, caller);
+            if self.callers.insert(token, caller).is_none() {
+                feeds.rechecks.insert(digest_of(token), (self.connection, token));
+            }
             self.views.insert(id, Followed { feed, token, known });
         }
     }
@@ -94,7 +98,13 @@ impl Views {
         self.due.remove(&id);
         if self.views.len() < self.callers.len() / 2 {
             let tokens: BTreeSet<_> = self.views.values().map(|it| it.token).collect();
-            self.callers.retain(|it, _| tokens.contains(it));
+            self.keep_callers(feeds, &tokens);
+        }
+    }
+
+    fn keep_callers(&mut self, feeds: &mut Feeds, tokens: &BTreeSet<Option<Digest>>) {
+        for (token, _) in self.callers.extract_if(.., |it, _| !tokens.contains(it)) {
+            feeds.rechecks.remove(digest_of(token), (self.connection, token));
         }
     }
 
@@ -108,6 +118,7 @@ impl Views {
     /// Forgets all views.
     pub(super) fn clear(&mut self, feeds: &mut Feeds) {
         self.views.iter().for_each(|(id, it)| feeds.leave(it.feed, (self.connection, *id)));
+        self.keep_callers(feeds, &BTreeSet::new());
         *self = Self::new(self.connection);
     }
 
@@ -116,10 +127,16 @@ impl Views {
         self.due.insert(id);
     }
 
-    /// Refuses the views whose tokens may no longer read them. Returns whether there were any.
-    pub(super) fn recheck(&mut self, cx: &Cx, replica: &Replica, feeds: &mut Feeds) -> bool {
+    /// Refuses the views that these tokens may no longer read. Returns whether there were any.
+    pub(super) fn recheck(
+        &mut self,
+        cx: &Cx,
+        replica: &Replica,
+        feeds: &mut Feeds,
+        tokens: impl RangeBounds<Option<Digest>>,
+    ) -> bool {
         let mut refused = Vec::new();
-        for (token, known) in self.callers.iter_mut().filter(|_| !bug!(V04)) {
+        for (token, known) in self.callers.range_mut(tokens).filter(|_| !bug!(V04)) {
             let caller = replica.caller(cx, *token);
             if caller == *known {
                 continue;
@@ -192,6 +209,10 @@ impl Views {
     }
 }
 
+fn digest_of(token: Option<Digest>) -> Digest {
+    token.unwrap_or_else(|| ANONYMOUS_SECRET.digest())
+}
+
 /// Whether a caller may read all rows of a subject. In the permissive mode, other lookups go to the servers, which
 /// report them.
 fn permits(cx: &Cx, caller: Option<&Caller>, subject: &Subject) -> bool {
@@ -199,7 +220,7 @@ fn permits(cx: &Cx, caller: Option<&Caller>, subject: &Subject) -> bool {
     let permissions = caller.enforced.as_ref().unwrap_or(&caller.permissions);
     let checked = permissions.check(|needs| {
         subject.needs(needs);
-        if matches!(subject, Subject::Prefix(_)) && cx.acl().key_list_policy {
+        if matches!(subject, Subject::Prefix(_) | Subject::Folder(_)) && cx.acl().key_list_policy {
             needs.one(Resource::Key, subject.name(), Access::List);
         }
     });

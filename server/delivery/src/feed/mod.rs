@@ -186,12 +186,13 @@ impl Follower {
             self.adjust_streams();
             let wanted = &self.shared.plan.borrow().wanted;
             self.part.answers.retain(|it, _| wanted.contains(it));
+            self.reader.indexes.retain(|it, _| wanted.contains(it));
             self.part.refusals.retain(|it, _| wanted.contains(it));
         }
         self.has_met_leader && self.part.outage.is_none() && self.part.refusals.is_empty()
     }
 
-    async fn read(&mut self, keys: &[What], others: &[What]) -> Result<(), String> {
+    async fn read(&mut self, keys: &[What], others: &[(What, Option<u64>)]) -> Result<(), String> {
         self.reader.hiding.clear();
         if !keys.is_empty() {
             let (index, answers) = self.reader.keys(keys).await?;
@@ -210,8 +211,8 @@ impl Follower {
                 }
             }
         }
-        for what in others {
-            let answer = match self.reader.other(what).await {
+        for (what, changed_at) in others {
+            let answer = match self.reader.other(what, *changed_at).await {
                 Err(Failure::Outage(error)) => return Err(error),
                 Err(Failure::Refusal(error)) => Err(error),
                 Ok(text) => Ok(text),
@@ -257,13 +258,18 @@ impl Follower {
 
 /// Passes the events of a stream to the plan. Connects again when the stream ends or falls silent.
 async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Backoff) {
-    let (path, query): (_, &[_]) = match &stream {
-        Stream::Key(key) => (format!("/v1/changes/kv/{key}"), &[("exact", "")]),
-        Stream::Prefix(prefix) => (format!("/v1/changes/kv/{prefix}"), &[]),
-        Stream::Health(service) => (format!("/v1/changes/health/{service}"), &[]),
-        Stream::Nodes => ("/v1/changes/nodes/".to_owned(), &[]),
+    let (path, query) = match &stream {
+        Stream::Key(key) => (format!("kv/{key}"), vec![("exact", "")]),
+        Stream::Prefix(prefix) => (format!("kv/{prefix}"), Vec::new()),
+        Stream::Health(names) if let [name] = &names[..] => (format!("health/{name}"), Vec::new()),
+        // Earlier releases ignore this parameter, and send the changes of all services.
+        Stream::Health(names) => {
+            ("health/".to_owned(), names.iter().map(|it| ("only-service", &**it)).collect())
+        }
+        Stream::Nodes => ("nodes/".to_owned(), Vec::new()),
     };
-    let (mut changes, mut is_connected) = (ChangeStream::new(&api, &path, query), false);
+    let mut changes = ChangeStream::new(&api, &format!("/v1/changes/{path}"), &query);
+    let mut is_connected = false;
     changes.retry = Retry::new(backoff);
     let mut next_check = Instant::now();
     loop {

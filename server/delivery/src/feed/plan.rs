@@ -7,12 +7,12 @@ use serde_json::Value;
 
 use crate::source::What;
 
-/// A stream of `/v1/changes`. An empty name stands for all rows.
+/// A stream of `/v1/changes`. An empty prefix or list stands for all rows.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Stream {
     Key(String),
     Prefix(String),
-    Health(String),
+    Health(Vec<String>),
     Nodes,
 }
 
@@ -20,7 +20,8 @@ pub(super) enum Stream {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) wanted: BTreeSet<What>,
-    outdated: BTreeSet<What>,
+    /// Each with the index of its last change, if a stream has reported all changes.
+    outdated: BTreeMap<What, Option<u64>>,
     /// Whether the token may not follow a prefix that several sources share.
     is_narrow: bool,
     /// Whether the sources or their streams have changed since this was last cleared.
@@ -29,39 +30,44 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn want(&mut self, wanted: BTreeSet<What>) {
-        self.outdated.retain(|it| wanted.contains(it));
-        self.outdated.extend(wanted.difference(&self.wanted).cloned());
+        self.outdated.retain(|it, _| wanted.contains(it));
+        self.outdated.extend(wanted.difference(&self.wanted).map(|it| (it.clone(), None)));
         (self.wanted, self.is_new) = (wanted, true);
     }
 
     pub(super) fn outdate(&mut self, is_outdated: impl Fn(&What) -> bool) {
-        self.outdated.extend(self.wanted.iter().filter(|it| is_outdated(it)).cloned());
+        self.outdated
+            .extend(self.wanted.iter().filter(|it| is_outdated(it)).map(|it| (it.clone(), None)));
     }
 
     /// Returns the sorted keys and prefixes to read, and the other sources. With one key, all are read again, so that they
     /// are from one state.
-    pub(super) fn take_outdated(&mut self) -> (Vec<What>, Vec<What>) {
+    pub(super) fn take_outdated(&mut self) -> (Vec<What>, Vec<(What, Option<u64>)>) {
         let is_key = |it: &&What| it.path().is_some();
         let outdated = mem::take(&mut self.outdated);
-        let has_key = outdated.iter().any(|it| is_key(&it));
+        let has_key = outdated.keys().any(|it| is_key(&it));
         let keys = self.wanted.iter().filter(|it| has_key && is_key(it)).cloned().collect();
-        (keys, outdated.into_iter().filter(|it| it.path().is_none()).collect())
+        (keys, outdated.into_iter().filter(|it| it.0.path().is_none()).collect())
     }
 
     pub(super) fn streams(&self) -> BTreeSet<Stream> {
-        let mut streams = BTreeSet::new();
+        let (mut streams, mut services) = (BTreeSet::new(), BTreeSet::new());
         for what in &self.wanted {
             match what {
-                What::Health { service, .. } => streams.extend([Stream::Health(service.clone())]),
+                What::Health { service, .. } => services.extend([service.clone()]),
                 What::Services => streams.extend([ALL_SERVICES]),
                 What::Node(_) => streams.extend([ALL_SERVICES, Stream::Nodes]),
                 What::Nodes { .. } => streams.extend([Stream::Nodes]),
                 What::Key(_) | What::Prefix(_) | What::Datacenters { .. } | What::File { .. } => {}
             }
         }
-        if streams.contains(&ALL_SERVICES) || SERVICE_STREAMS_MAX < streams.len() {
-            streams.retain(|it| *it == Stream::Nodes);
+        if streams.contains(&ALL_SERVICES) || SERVICE_STREAMS_MAX * NAMES_MAX < services.len() {
             streams.insert(ALL_SERVICES);
+        } else {
+            let names = if services.len() <= SERVICE_STREAMS_MAX { 1 } else { NAMES_MAX };
+            streams.extend(
+                Vec::from_iter(services).chunks(names).map(|it| Stream::Health(it.to_vec())),
+            );
         }
         streams.extend(self.key_streams());
         streams
@@ -96,8 +102,10 @@ impl Plan {
     pub(super) fn on_gap(&mut self, stream: &Stream) {
         self.outdate(|what| match (stream, what) {
             (Stream::Key(_) | Stream::Prefix(_), _) => what.path().is_some(),
-            (Stream::Health(name), What::Health { service, .. }) => is_named(name, service),
-            (Stream::Health(name), What::Services | What::Node(_)) => name.is_empty(),
+            (Stream::Health(names), What::Health { service, .. }) => {
+                names.is_empty() || names.contains(service)
+            }
+            (Stream::Health(names), What::Services | What::Node(_)) => names.is_empty(),
             (Stream::Nodes, What::Node(_) | What::Nodes { .. }) => true,
             _ => false,
         });
@@ -113,33 +121,40 @@ impl Plan {
             return self.on_gap(stream);
         };
         for change in changes {
-            let [old, new] = ["Old", "New"].map(|it| &change[it]["Service"]);
             let key = change["Key"].as_str().unwrap_or_default();
             match stream {
                 Stream::Key(_) | Stream::Prefix(_) => self.outdate(|it| it.covers(key)),
                 Stream::Nodes => self.on_gap(stream),
-                Stream::Health(_) => self.outdate(|what| {
-                    let What::Health { service, .. } = what else {
-                        return old != new && matches!(what, What::Services | What::Node(_));
-                    };
-                    let mut names = [old, new].into_iter().filter_map(|it| it["Service"].as_str());
-                    names.any(|it| is_named(it, service))
-                }),
+                Stream::Health(_) => self.on_instance(&change),
+            }
+        }
+    }
+
+    fn on_instance(&mut self, change: &Value) {
+        let [old, new] = ["Old", "New"].map(|it| &change[it]["Service"]);
+        self.outdate(|it| old != new && matches!(it, What::Services | What::Node(_)));
+        let (names, index) =
+            ([old, new].map(|it| it["Service"].as_str()), change["Index"].as_u64());
+        for what in &self.wanted {
+            if let What::Health { service, .. } = what
+                && names.iter().flatten().any(|it| it.eq_ignore_ascii_case(service))
+            {
+                let known = self.outdated.entry(what.clone()).or_insert(index);
+                *known = known.zip(index).map(|(known, new)| known.max(new));
             }
         }
     }
 }
 
-const ALL_SERVICES: Stream = Stream::Health(String::new());
+const ALL_SERVICES: Stream = Stream::Health(Vec::new());
 
-/// More services than this share one stream.
+/// More services than this share streams.
 const SERVICE_STREAMS_MAX: usize = 16;
 
-const KEY_STREAMS_MAX: usize = 32;
+/// The services of one stream. Proxies limit the length of a URL.
+const NAMES_MAX: usize = 64;
 
-fn is_named(name: &str, service: &str) -> bool {
-    name.is_empty() || name.eq_ignore_ascii_case(service)
-}
+const KEY_STREAMS_MAX: usize = 32;
 
 fn common_prefix<'a>(a: &'a str, b: &'a str) -> &'a str {
     let equal = a.chars().zip(b.chars()).take_while(|it| it.0 == it.1);
@@ -203,11 +218,14 @@ mod tests {
     #[test]
     fn many_services_share_a_stream_and_an_event_outdates_only_its_own() {
         let mut plan = plan((0..17).map(|n| health(&format!("s{n}"))).collect());
-        assert_eq!(plan.streams(), [ALL_SERVICES].into());
-        plan.on_event(&ALL_SERVICES, br#"[{"Old":{"Service":{"Service":"S3"}},"New":null}]"#);
-        assert_eq!(plan.take_outdated().1, [health("s3")]);
-        plan.on_event(&ALL_SERVICES, br#"{"Error":"compacted"}"#);
-        assert_eq!(plan.take_outdated().1.len(), 17);
+        let [stream] = &Vec::from_iter(plan.streams())[..] else { panic!("{plan:?}") };
+        assert!(matches!(stream, Stream::Health(names) if names.len() == 17));
+        let event = br#"[{"Index":9,"Old":{"Service":{"Service":"S3"}},"New":null}]"#;
+        plan.on_event(stream, event);
+        assert_eq!(plan.take_outdated().1, [(health("s3"), Some(9))]);
+        plan.on_event(stream, br#"{"Error":"compacted"}"#);
+        plan.on_event(stream, event);
+        assert_eq!(Vec::from_iter(plan.take_outdated().1.iter().map(|it| it.1)), [None; 17]);
     }
 
     #[test]

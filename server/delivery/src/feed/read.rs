@@ -28,6 +28,8 @@ pub(crate) struct Reader {
     pub(super) neighbours: Vec<(String, String)>,
     /// The sources whose answers [hide a list](crate::data::Answer::hides_list).
     pub(super) hiding: BTreeSet<What>,
+    /// The index of the last answer for each service.
+    pub(super) indexes: BTreeMap<What, u64>,
     /// By prefix.
     known: BTreeMap<What, KnownKeys>,
     /// Whether the servers lack the verb `get-or-empty`, as those of Consul 1.8 do.
@@ -67,6 +69,7 @@ impl Reader {
             max_stale: None,
             neighbours: Vec::new(),
             hiding: BTreeSet::new(),
+            indexes: BTreeMap::new(),
             known: BTreeMap::new(),
             lacks_verb: false,
             absent_at: None,
@@ -238,21 +241,14 @@ impl Reader {
         Ok(index)
     }
 
-    /// Reads a source other than a key or a prefix.
-    pub(super) async fn other(&mut self, what: &What) -> Result<String, Failure> {
+    /// Reads a source other than a key or a prefix. `changed_at` is the index of its last change, if that is known.
+    pub(super) async fn other(
+        &mut self,
+        what: &What,
+        changed_at: Option<u64>,
+    ) -> Result<String, Failure> {
         match what {
-            What::Health { service, near } => {
-                let path = format!("/v1/health/service/{service}");
-                let (text, hidden) = self.list(&path, near, Listed::Service(service)).await?;
-                // A long answer counts as filtered under any rules. An unused tag gives a short one, whose header still
-                // covers all instances.
-                if hidden == Hidden::Yes
-                    && self.get(&path, &[("tag", "-")]).await?.ok()?.is_filtered
-                {
-                    self.hiding.insert(what.clone());
-                }
-                Ok(text)
-            }
+            What::Health { service, near } => self.health(what, (service, near), changed_at).await,
             What::Services => Ok(self.list("/v1/catalog/services", "", Listed::Services).await?.0),
             What::Nodes { near } => {
                 Ok(self.list("/v1/catalog/nodes", near, Listed::Nodes).await?.0)
@@ -273,6 +269,32 @@ impl Reader {
             }
             What::Key(_) | What::Prefix(_) => unreachable!("keys are read together"),
         }
+    }
+
+    async fn health(
+        &mut self,
+        what: &What,
+        (service, near): (&str, &str),
+        changed_at: Option<u64>,
+    ) -> Result<String, Failure> {
+        let path = format!("/v1/health/service/{service}");
+        // An event can be older than the last answer, and no answer may go back.
+        let reply = if let Some((changed, last)) = changed_at.zip(self.indexes.remove(what))
+            && near.is_empty()
+            && let Some(reply) = self.viewed(&path, changed.max(last)).await
+        {
+            reply
+        } else {
+            self.newest(&path, near).await?
+        };
+        self.indexes.extend(reply.index.map(|it| (what.clone(), it)));
+        let (text, hidden) = self.rows_in(&reply, Listed::Service(service)).await?;
+        // A long answer counts as filtered under any rules. An unused tag gives a short one, whose header still covers all
+        // instances.
+        if hidden == Hidden::Yes && self.get(&path, &[("tag", "-")]).await?.ok()?.is_filtered {
+            self.hiding.insert(what.clone());
+        }
+        Ok(text)
     }
 
     /// An agent that restarts removes its node, and then registers the node and each service again. That is an outage.
@@ -323,11 +345,30 @@ impl Reader {
         near: &str,
         listed: Listed<'_>,
     ) -> Result<(String, Hidden), Failure> {
+        let reply = self.newest(path, near).await?;
+        self.rows_in(&reply, listed).await
+    }
+
+    async fn newest(&mut self, path: &str, near: &str) -> Result<Reply, Failure> {
         // `leader` overrides an agent's `discovery_max_stale`: an answer must be as new as the event that caused it.
         let mut query = Vec::from_iter(self.max_stale.is_none().then_some(("leader", "")));
         query.extend((!near.is_empty()).then_some(("near", near)));
-        let reply = self.get(path, &query).await?.ok()?;
-        let hidden = self.api.hidden_in(&reply);
+        Ok(self.get(path, &query).await?.ok()?)
+    }
+
+    /// Reads from the agent's view, for which a server sends only the changes. `None`: no answer has reached `index` in time.
+    async fn viewed(&mut self, path: &str, index: u64) -> Option<Reply> {
+        let query =
+            [("stale", ""), ("index", &index.checked_sub(1)?.to_string()), ("wait", "250ms")];
+        self.get(path, &query).await.ok().filter(|it| it.status == 200 && Some(index) <= it.index)
+    }
+
+    async fn rows_in(
+        &self,
+        reply: &Reply,
+        listed: Listed<'_>,
+    ) -> Result<(String, Hidden), Failure> {
+        let hidden = self.api.hidden_in(reply);
         if reply.lists_nothing() {
             self.confirm_empty(hidden, listed).await?;
         }

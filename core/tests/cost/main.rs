@@ -6,6 +6,8 @@
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
+#[cfg(feature = "planted-bugs")]
+mod growth;
 mod sample;
 mod server;
 #[allow(dead_code, unused_imports, reason = "the tests of agents use the rest")]
@@ -63,17 +65,6 @@ fn no_answer_multiplies_the_rows_of_the_catalog() {
 #[test]
 fn no_answer_multiplies_the_rows_of_the_other_tables() {
     reads_after_writes("other");
-}
-
-#[test]
-fn a_write_allocates_no_more_beside_ten_times_as_many_failed_services() {
-    let [few, many] = [50, 500].map(|count| {
-        let mut server = Server::with_instances(1);
-        server.fail_services(count);
-        let request = server.request(&Sample::parse("PUT /v1/kv/a", "1"), ROOT);
-        measure(|| assert_eq!(server.answer(&request).0, 200)).count_total
-    });
-    assert!(many < 2 * few, "{few} and {many} allocations");
 }
 
 /// Stores the largest accepted form of each write in a section of `requests.txt`, and then sends all reads.

@@ -15,7 +15,7 @@ use tribune_core::{
     Step, Uncached,
 };
 use tribune_state::kv_history::Rule;
-use tribune_state::{Check, Registration, Service, Status, mass_failure};
+use tribune_state::{Registration, Service, mass_failure};
 
 use crate::sample::Sample;
 use crate::world::{secs, server_config, write_call};
@@ -23,10 +23,11 @@ use crate::world::{secs, server_config, write_call};
 /// The secret of the management token.
 pub const ROOT: &str = "root";
 
-const NOW: Instant = Instant::START;
-
 pub struct Server {
-    agent: Agent,
+    pub agent: Agent,
+    pub now: Instant,
+    /// How long a blocking query may wait.
+    pub wait_max: Option<Duration>,
     /// The number of requests and ids so far.
     count: u64,
     /// The placeholders in requests, and the ids that replace them.
@@ -58,29 +59,19 @@ impl Server {
             ..Settings::default()
         };
         config.agent.limits = context.limits;
-        let agent = Agent::new(config, Restored::default(), 1, NOW);
+        let agent = Agent::new(config, Restored::default(), 1, Instant::START);
         let ids = vec![("HASH", "a".repeat(64)), ("/ID", format!("/{}", Uuid(2)))];
-        let mut server = Self { agent, count: 0, ids, rows: (Index(0), 0) };
+        let mut server = Self {
+            agent,
+            now: Instant::START,
+            wait_max: Some(Duration::ZERO),
+            count: 0,
+            ids,
+            rows: (Index(0), 0),
+        };
         server.drain(RequestId(0));
         server.add_rows(count);
         server
-    }
-
-    /// Gives so many services a mass failure.
-    pub fn fail_services(&mut self, count: usize) {
-        for status in [Status::Passing, Status::Critical] {
-            let instance = |n| Service {
-                id: format!("f{n}"),
-                name: format!("f{}", n / 3),
-                ..Service::default()
-            };
-            let (node, services) = ("failing".into(), (0..3 * count).map(instance).collect());
-            let checks = vec![Check { id: "alive".into(), status, ..Check::default() }];
-            self.submit(write_call(
-                Registration { node, services, checks, ..Default::default() }.into(),
-            ));
-        }
-        assert_eq!(self.agent.view().snapshot.all().mass_failures().count(), count);
     }
 
     fn add_rows(&mut self, count: usize) {
@@ -156,11 +147,11 @@ impl Server {
     }
 
     /// `None`: the request waits, or the shell executes it.
-    fn step(&mut self, request: &OwnedRequest) -> Option<Answer> {
+    pub fn step(&mut self, request: &OwnedRequest) -> Option<Answer> {
         let mut attempt = Attempt::default();
         loop {
             let arrival =
-                Arrival { from: None, view: &self.agent.view(), now: NOW, answers: &Uncached };
+                Arrival { from: None, view: &self.agent.view(), now: self.now, answers: &Uncached };
             let mut new_id = || {
                 self.count += 1;
                 Uuid::from_entropy(u128::from(self.count) << 96)
@@ -176,33 +167,35 @@ impl Server {
         }
     }
 
-    fn submit(&mut self, call: Call) -> Option<Reply> {
+    pub fn submit(&mut self, call: Call) -> Option<Reply> {
         self.count += 1;
         let id = RequestId(self.count);
-        self.agent.handle(NOW, Input::Request { id, call, wait_max: Some(Duration::ZERO) });
+        self.agent.handle(self.now, Input::Request { id, call, wait_max: self.wait_max });
         self.drain(id)
     }
 
     /// Executes all outputs, and returns the reply to a request.
-    fn drain(&mut self, wanted: RequestId) -> Option<Reply> {
+    pub fn drain(&mut self, wanted: RequestId) -> Option<Reply> {
         let mut reply = None;
-        self.agent.handle_timeout(NOW);
+        self.agent.handle_timeout(self.now);
         while let Some(output) = self.agent.poll_output() {
             if let Output::Persist(batch) = output {
-                self.agent.handle(NOW, Input::Persisted(batch.seq));
+                self.agent.handle(self.now, Input::Persisted(batch.seq));
             } else if let Output::Save { seq, .. } = output {
-                self.agent.handle(NOW, Input::Saved(seq));
+                self.agent.handle(self.now, Input::Saved(seq));
             } else if let Output::Render(job) = output {
-                if let Rendered::Answer(answer) = job.run(&self.agent.view(), NOW, &Uncached) {
+                if let Rendered::Answer(answer) = job.run(&self.agent.view(), self.now, &Uncached)
+                    && job.ids.contains(&wanted)
+                {
                     reply = Some(answer.into());
                 }
-                self.agent.handle(NOW, Input::Rendered(job.ids));
+                self.agent.handle(self.now, Input::Rendered(job.ids));
             } else if let Output::Reply { id, result } = output
                 && id == wanted
             {
                 reply = Some(result.unwrap_or_else(|it| Response::from(it).into()));
             }
-            self.agent.handle_timeout(NOW);
+            self.agent.handle_timeout(self.now);
         }
         reply
     }

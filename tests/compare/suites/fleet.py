@@ -1,7 +1,8 @@
-"""Three servers with thousands of light agents, whose views are confirmed."""
+"""Three servers with access control, and thousands of light agents, whose views are confirmed."""
 
 import json
 import time
+import uuid
 from functools import partial
 
 from harness.agent import Agent
@@ -28,8 +29,10 @@ def prepare(lab: Lab) -> Rows:
 
 
 def measure(agents: int, lab: Lab) -> Figures:
+    # The light agents of earlier releases send no token.
+    token = "" if lab.system == OLD else str(uuid.uuid4())
     # These servers have the default `raft_multiplier`.
-    servers, seconds = start_servers(lab, 3, performance={}), 4 * lab.plan.seconds
+    servers, seconds = start_servers(lab, 3, token, performance={}), 4 * lab.plan.seconds
     term = servers[0].term()
     flags = [f"-agents={agents}", "-instances=20", "-views=20", f"-duration={seconds}s", "-confirm"]
     bench = command(servers[0], "bench", "-format=json", "-timeout=60s", *flags, "fleet")

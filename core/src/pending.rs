@@ -254,7 +254,7 @@ impl PendingRequests {
         match pending {
             Pending::Apply { index, .. } => update(&mut self.applying, (*index, id), is_added),
             Pending::Settling { .. } | Pending::LocalChange(_) => {
-                update(&mut self.local, id, is_added)
+                update(&mut self.local, id, is_added);
             }
             Pending::Leader(_) => update(&mut self.held, id, is_added),
             Pending::Change(it) => {

@@ -78,9 +78,9 @@ impl<H: Copy + Ord> Rechecks<H> {
     }
 }
 
-/// The tokens of one slice. A pass over 10,000 takes 0.6 seconds.
-const SLICE_LEN: usize = 32;
-const SLICE_INTERVAL: Duration = Duration::from_millis(2);
+/// The tokens of one slice. A pass over 10,000 takes about a second.
+const SLICE_LEN: usize = 16;
+const SLICE_INTERVAL: Duration = Duration::from_millis(1);
 
 #[test]
 fn a_changed_token_overtakes_a_pass_and_steady_changes_of_policies_starve_no_holder() {
@@ -88,9 +88,9 @@ fn a_changed_token_overtakes_a_pass_and_steady_changes_of_policies_starve_no_hol
     (0..100).for_each(|n| rechecks.insert(token(n), n));
     rechecks.on_revision(&Revision { tokens: vec![token(99)], concerns_all: true });
     let mut checked = BTreeSet::from_iter(rechecks.take_slice(Instant::START));
-    assert_eq!(checked, (0..31).chain([99]).collect());
+    assert_eq!(checked, (0..15).chain([99]).collect());
     assert!(rechecks.take_slice(Instant::START).is_empty());
-    for _ in 0..3 {
+    for _ in 0..6 {
         rechecks.on_revision(&Revision::ALL);
         checked.extend(rechecks.take_slice(rechecks.poll_timeout()));
     }

@@ -1,8 +1,9 @@
 //! Access control: tokens, policies, roles, auth methods and binding rules.
 //!
 //! `row` has the rows, `write` the rules for changes, `index` their storage, and `permissions` finds out what
-//! a token permits. The permissions are part of each snapshot, so no server has a cache that could be outdated.
+//! a token permits. The `compiled` permissions are part of each snapshot, so no server has a cache that could be outdated.
 
+mod compiled;
 mod index;
 mod permissions;
 mod row;

@@ -138,7 +138,7 @@ impl Subject {
             Self::Key(key) => needs.read(Resource::Key, key),
             Self::Prefix(prefix) if bug!(V05) => needs.read(Resource::Key, prefix),
             Self::Prefix(prefix) | Self::Folder(prefix) => {
-                needs.all_below(Resource::Key, prefix, Access::Read)
+                needs.all_below(Resource::Key, prefix, Access::Read);
             }
         }
     }

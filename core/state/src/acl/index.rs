@@ -7,7 +7,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
-use super::permissions::{Bases, Compiled};
+use super::compiled::Cache;
 use super::{Grants, Kind, Row, RowKey, Status};
 use crate::catalog::{Name, fold};
 
@@ -20,13 +20,9 @@ pub(super) struct Rows {
     by_name: Tree<(Kind, Name, Uuid), ()>,
     pub(super) by_digest: Tree<Digest, Arc<Row>>,
     pub(super) by_expiry: Tree<(WallTime, Uuid), ()>,
-    /// The permissions of tokens, and how many tokens share them.
-    pub(super) by_grants: Tree<Arc<Grants>, (Compiled, usize)>,
-    /// The keys of `by_grants`, by the policies and roles that they link to.
-    pub(super) grants_by_link: Tree<(RowKey, Arc<Grants>), ()>,
     /// The roles, by the policies that they link to.
     pub(super) roles_by_link: Tree<(RowKey, Uuid), ()>,
-    pub(super) bases: Bases,
+    pub(super) compiled: Cache,
     /// The number of rows of each kind.
     pub(super) counts: [usize; 5],
 }
@@ -58,12 +54,6 @@ impl Rows {
         row
     }
 
-    /// Whether a token or a role links to this row.
-    pub(super) fn is_linked(&self, key: RowKey) -> bool {
-        self.grants_by_link.iter_from(&(key, Arc::default())).next().is_some_and(|it| it.0.0 == key)
-            || self.roles_by_link.iter_from(&(key, Uuid(0))).next().is_some_and(|it| it.0.0 == key)
-    }
-
     /// Adds a row whose id and secret are new.
     pub(super) fn insert(&mut self, row: Arc<Row>) {
         if !row.name.is_empty() {
@@ -74,16 +64,7 @@ impl Rows {
             if let Some(at) = token.expires {
                 self.by_expiry.insert((at, row.id), ());
             }
-            if let Some((_, count)) = self.by_grants.get_mut(&token.grants) {
-                *count += 1;
-            } else {
-                let compiled = self.uncompiled(&token.grants);
-                let grants = Arc::new(token.grants.clone());
-                for link in grants.links() {
-                    self.grants_by_link.insert((link, Arc::clone(&grants)), ());
-                }
-                self.by_grants.insert(grants, (compiled, 1));
-            }
+            self.add_grants(&token.grants);
         } else if let Some(grants) = row.grants() {
             grants.links().for_each(|it| _ = self.roles_by_link.insert((it, row.id), ()));
         }
@@ -100,21 +81,11 @@ impl Rows {
             if let Some(at) = token.expires {
                 self.by_expiry.remove(&(at, row.id));
             }
-            match self.by_grants.get_mut(&token.grants) {
-                Some((_, count @ 2..)) => *count -= 1,
-                _ => self.remove_grants(&Arc::new(token.grants.clone())),
-            }
+            self.compiled.remove(&token.grants);
         } else if let Some(grants) = row.grants() {
             grants.links().for_each(|it| _ = self.roles_by_link.remove(&(it, row.id)));
         }
         Some(row)
-    }
-
-    fn remove_grants(&mut self, grants: &Arc<Grants>) {
-        if let Some((compiled, _)) = self.by_grants.remove(grants) {
-            self.bases.release(&compiled);
-        }
-        grants.links().for_each(|it| _ = self.grants_by_link.remove(&(it, Arc::clone(grants))));
     }
 }
 

@@ -47,7 +47,9 @@ impl Watch {
         for row in old.by_key.differences(&new.by_key) {
             match &row.body {
                 Body::Token(it) => tokens.push(it.secret.digest),
-                Body::Policy(_) | Body::Role(_) => concerns_all |= new.is_linked(row.key()),
+                Body::Policy(_) | Body::Role(_) => {
+                    concerns_all |= new.dependents(row.key()).next().is_some();
+                }
                 Body::AuthMethod(_) | Body::BindingRule(_) => {}
             }
         }

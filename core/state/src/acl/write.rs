@@ -1,6 +1,6 @@
 //! The rules for changes of access control. The texts of refusals are those that clients expect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_acl::Sealed;
@@ -20,13 +20,13 @@ struct Writer<'a> {
     rows: &'a mut Rows,
     effects: &'a mut Effects,
     stamp: WallTime,
-    /// The policies and roles that it has changed.
-    changed: BTreeSet<RowKey>,
+    /// The policies and roles that it has changed, each with the former length of its rules.
+    changed: BTreeMap<RowKey, usize>,
 }
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
     let (rows, stamp) = (Arc::make_mut(&mut tx.state.acl.0), tx.stamp);
-    let mut writer = Writer { rows, effects: &mut tx.effects, stamp, changed: BTreeSet::new() };
+    let mut writer = Writer { rows, effects: &mut tx.effects, stamp, changed: BTreeMap::new() };
     let mut reply = Reply::Done;
     match command {
         Command::Configure(settings) => writer.configure(settings),
@@ -60,7 +60,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         Command::Refuse(text) => return refuse(text),
     }
     if !writer.changed.is_empty() {
-        writer.rows.recompile(Some(&writer.changed));
+        writer.rows.recompile(&writer.changed);
     }
     Ok(reply)
 }
@@ -92,7 +92,7 @@ impl Writer<'_> {
         if self.rows.status.settings != *settings {
             (self.rows.status.settings, self.rows.status.revised) =
                 (settings.clone(), self.effects.at);
-            self.rows.recompile(None);
+            self.rows.recompile_all();
             self.effects.touch(Topic);
         }
         for row in Row::built_in() {
@@ -240,32 +240,33 @@ impl Writer<'_> {
         if self.rows.get(row.key()).is_some_and(|it| it.same(&row)) {
             return;
         }
+        // A copied token may already link to a new policy or role.
+        if self.rows.get(row.key()).is_some() || row.kind() != Kind::Token {
+            self.revise(row.key());
+        }
         let (old, at) = (self.rows.remove(row.key()), self.effects.at);
         if let Some(other) = self.rows.with_secret_of(&row) {
             self.remove(other.key());
-        }
-        // A copied token may already link to a new policy or role.
-        if old.is_some() || row.kind() != Kind::Token {
-            self.revise(row.key());
         }
         self.rows.insert(Row { create: old.map_or(at, |it| it.create), modify: at, ..row }.into());
         self.effects.touch(Topic);
     }
 
     fn remove(&mut self, key: RowKey) {
-        let Some(row) = self.rows.remove(key) else { return };
+        let Some(row) = self.rows.get(key) else { return };
         if row.is_global() {
             self.rows.status.removed = self.effects.at;
         }
         self.revise(key);
+        self.rows.remove(key);
         self.effects.touch(Topic);
     }
 
-    /// Records that the permissions of tokens may have changed with this row.
+    /// Records that the permissions of tokens may change with this row. Call this before the change.
     fn revise(&mut self, key: RowKey) {
         self.rows.status.revised = self.effects.at;
         if matches!(key.0, Kind::Policy | Kind::Role) {
-            self.changed.insert(key);
+            self.changed.entry(key).or_insert_with(|| self.rows.rules_len(key));
         }
     }
 }

@@ -27,6 +27,7 @@
 use minicbor::{Decode, Encode};
 use tribune_api::plan::Read;
 use tribune_base::id::{ClusterId, Index, Uuid};
+use tribune_base::rng::Rng;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::excerpt::{Subject, Update};
@@ -94,10 +95,14 @@ pub struct Renewal {
 }
 
 impl Renewal {
+    /// For so long after its hold, a lookup waits for the reply to a renewal. Another poll would only add to the load that
+    /// has delayed it.
+    pub const GRACE: Duration = Duration::from_millis(400);
+
     /// A lookup waits for a confirmation. The last one counts until `lease_end`.
-    pub fn on_lookup(&mut self, now: Instant, lease_end: Instant) {
+    pub fn on_lookup(&mut self, now: Instant, lease_end: Instant, rng: &mut Rng) {
         if (lease_end..lease_end + LEASE).contains(&now) {
-            self.until = now + HOLD;
+            self.until = now + rng.jitter(HOLD);
         }
     }
 

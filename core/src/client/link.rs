@@ -29,6 +29,8 @@ pub(super) struct Link {
     sequence: u64,
     /// The last poll, until its reply.
     open: Option<Open>,
+    /// While a lookup waits for the late reply to a renewal: when to poll again.
+    grace_end: Option<Instant>,
     /// Only a poll with at least this number gives a lease.
     barrier: u64,
     /// Whether the last delivery was not complete.
@@ -50,14 +52,18 @@ pub(super) struct Open {
     sequence: u64,
     sent: Instant,
     is_held: bool,
+    /// For a renewal: when its reply is due.
+    reply_at: Option<Instant>,
 }
 
 impl Link {
     /// Sends the next poll, if it is due. `is_urgent`: a lookup waits for it.
     pub(super) fn poll(&mut self, cx: &mut Cx, table: &mut Table, is_urgent: bool) {
         let now = cx.now();
+        let reply_at = self.open.and_then(|it| it.reply_at).filter(|it| is_urgent && *it <= now);
+        self.grace_end = reply_at.map(|it| it + Renewal::GRACE).filter(|it| now < *it);
         let is_due = match self.open {
-            Some(open) => is_urgent && open.is_held,
+            Some(open) => is_urgent && open.is_held && self.grace_end.is_none(),
             None => self.next_poll <= now || is_urgent && !self.contact.is_cut_off,
         };
         if !is_due {
@@ -87,13 +93,19 @@ impl Link {
         let (views, dropped) = table.report(is_first, self.contact.through);
         let (cluster, floor) = (self.cluster, self.floor);
         let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped };
-        self.open = Some(Open { server, sequence, sent: now, is_held });
+        self.open = Some(Open {
+            server,
+            sequence,
+            sent: now,
+            is_held,
+            reply_at: poll.is_renewal().then(|| now + hold),
+        });
         let (target, origin) = (Target::Server(server), Origin::Poll(sequence));
         cx.call(Call::Poll(Box::new(poll)), target, origin, now + hold + REPLY_MAX);
     }
 
-    pub(super) const fn poll_timeout(&self) -> Instant {
-        if self.open.is_some() { Instant::NEVER } else { self.next_poll }
+    pub(super) fn poll_timeout(&self) -> Instant {
+        if self.open.is_some() { self.grace_end.unwrap_or(Instant::NEVER) } else { self.next_poll }
     }
 
     /// Takes the poll with this number. `None`: a later one has replaced it.

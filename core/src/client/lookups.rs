@@ -91,7 +91,7 @@ impl Lookups {
             {
                 self.patience_ends.get_or_insert_with(|| now + patience(cx));
                 if let Some(end) = lease_until {
-                    self.link.renewal.on_lookup(now, end);
+                    self.link.renewal.on_lookup(now, end, &mut cx.rng);
                 }
                 let barrier = self.link.barrier();
                 self.asking.insert(id, Asking { view, arrived: now, barrier, is_new });
@@ -352,7 +352,7 @@ impl Lookups {
     pub(crate) fn finding(&self, cx: &Cx) -> Option<Finding> {
         let node = &cx.config().name;
         let problem = format!(
-            "{node} has no room for more views. Some of its lookups go to the servers, and would fail in an outage."
+            "{node} has no room for some views, because they are too large or too many. Their lookups go to the servers, and would fail in an outage."
         );
         let advice =
             "Raise limits.views_max_size, or look up fewer names with fewer tokens at this agent.";

@@ -90,6 +90,12 @@ fn steady_lookups_seldom_wait_for_a_confirmation() {
         world.run(secs(1) / 10);
     }
     assert!(waits <= 3, "{waits} lookups have waited, in the time of 16 leases");
+
+    ["n1", "n2", "n3"].into_iter().for_each(|it| world.pause(it));
+    for _ in 0..30 {
+        assert_eq!(world.get("c9", ROOT, KEYS).status, 200, "while the servers are frozen");
+        world.run(secs(1) / 10);
+    }
 }
 
 #[test]

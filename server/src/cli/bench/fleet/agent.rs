@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tribune_base::id::{ClusterId, Index, ServerId};
+use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Call, CallId, Frame, Reply, RpcError};
 use tribune_core::subscription::{Delivery, HOLD, LEASE, Poll, Renewal, Updates, ViewId, Wanted};
@@ -103,7 +104,7 @@ impl Agent {
 
     /// Polls until that fails. Reports once that the agent has all its views.
     async fn follow(&mut self, line: &mut Line, reports: &mut Option<&Reports>) -> FleetError {
-        let (mut sequence, mut is_held, mut confirm_at) = (0, false, Instant::now());
+        let (mut sequence, mut is_held, mut rng) = (0, false, Rng::new(self.number as u64));
         let (clock, mut renewal) = (Clock::start(), Renewal::default());
         let mut unreported: BTreeSet<usize> = (0..self.views.len()).collect();
         loop {
@@ -112,11 +113,13 @@ impl Agent {
                 if is_held { renewal.hold(clock.now()).unwrap_or(HOLD) } else { Duration::ZERO };
             let poll = self.poll(sequence, hold, &unreported);
             let deadline = Instant::now() + poll.hold + self.fleet.run.flags.timeout;
+            let confirm_at =
+                Instant::now() + if poll.is_renewal() { hold + Renewal::GRACE } else { LEASE };
             let result = tokio::select! {
                 result = line.call(Call::Poll(Box::new(poll)), deadline) => result,
                 () = sleep_until(confirm_at), if is_held && self.fleet.run.flags.confirm => {
                     let now = clock.now();
-                    renewal.on_lookup(now, now);
+                    renewal.on_lookup(now, now, &mut rng);
                     is_held = false;
                     continue;
                 }
@@ -126,7 +129,7 @@ impl Agent {
                 Err(error) => return error,
             };
             unreported = self.apply(&updates);
-            (is_held, confirm_at) = (updates.is_complete, Instant::now() + LEASE);
+            is_held = updates.is_complete;
             if let Some(reports) = reports.take_if(|_| updates.is_complete) {
                 _ = reports.send(());
             }

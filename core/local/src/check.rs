@@ -36,7 +36,7 @@ pub(crate) enum CheckSource {
     /// Reports from a client.
     Ttl(Ttl),
     /// Runs of the agent itself.
-    Probe(Probe),
+    Probe(Box<Probe>),
     /// The checks of this service, or those of the node if it is empty.
     Alias(String),
     /// None: the check exists because an operator has enabled maintenance, and is always critical.
@@ -196,7 +196,9 @@ impl Probe {
     pub(crate) fn resume(&mut self, soon: Instant, age: Duration) -> bool {
         let is_recent = age < self.interval.saturating_add(SAVE_INTERVAL * 2);
         if is_recent {
-            self.due = self.due.min(soon);
+            // The alias of another node needs a server, which the agent has yet to find.
+            let is_alias = matches!(self.spec, CheckSpec::Alias { .. });
+            self.due = if is_alias { soon + self.interval } else { self.due.min(soon) };
         }
         is_recent
     }

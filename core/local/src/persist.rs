@@ -4,7 +4,7 @@
 //! ```text
 //!   services/<hash>      {"Version":1,"Token":"…","Service":{…}}        without its checks
 //!   checks/<hash>        {"Version":1,"Token":"…","Check":{…}}          with `ServiceID`
-//!   checks/state/<hash>  {"Version":1,"CheckID":"…","Status":"…","Output":"…"}
+//!   checks/state/<hash>  {"Version":1,"CheckID":"…","Status":"…","Output":"…","Probe":"…"}
 //!   services/container-<hash>  {"Version":2,"Container":"…","BootID":"…","Service":{…},"Checks":[…]}
 //! ```
 //!
@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_state::{Check, Status};
 
+use crate::check::{CheckSource, LocalCheck};
 use crate::container::engine::is_id;
 use crate::definition::{CheckDefinition, ServiceDefinition, UnknownFields};
 use crate::maintenance;
@@ -62,9 +63,12 @@ pub(crate) struct ContainerService {
 pub(crate) struct State {
     #[serde(rename = "CheckID")]
     pub(crate) check_id: String,
-    status: String,
+    pub(crate) status: String,
     #[serde(default)]
     pub(crate) output: String,
+    /// For the result of a probe: the hash of its definition. The result says nothing about another one.
+    #[serde(default)]
+    pub(crate) probe: Option<String>,
 }
 
 impl State {
@@ -73,6 +77,7 @@ impl State {
             check_id: check.id.clone(),
             status: check.status.as_str().to_owned(),
             output: check.output.clone(),
+            probe: None,
         }
     }
 
@@ -162,8 +167,14 @@ pub(crate) fn maintenance(check: &Check) -> Bytes {
 /// The contents of the file with a report.
 pub(crate) fn state(state: &State) -> Bytes {
     let body = json!({ "Version": VERSION, "CheckID": state.check_id, "Status": state.status,
-        "Output": state.output });
+        "Output": state.output, "Probe": state.probe });
     bytes(&body)
+}
+
+/// The value of [`State::probe`] for a check.
+pub(crate) fn probe_hash(check: &LocalCheck) -> Option<String> {
+    matches!(check.source, CheckSource::Probe(_))
+        .then(|| hash(&json!(check.definition).to_string()))
 }
 
 /// Reads a file.

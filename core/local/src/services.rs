@@ -304,7 +304,11 @@ impl LocalServices {
     /// Writes the status and the output of a check to its file.
     fn save_state(&mut self, id: &str) {
         if self.config.persist {
-            let state = persist::State::new(&self.tables.checks[id].row);
+            let check = &self.tables.checks[id];
+            let state = persist::State {
+                probe: persist::probe_hash(check),
+                ..persist::State::new(&check.row)
+            };
             self.files.write(self.change, persist::state_path(id), Some(persist::state(&state)));
         }
     }

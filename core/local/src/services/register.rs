@@ -525,14 +525,8 @@ impl LocalServices {
                     self.event(Event::IntervalRaised { check, from: interval, to: min });
                 }
                 let interval = interval.max(min);
-                CheckSource::Probe(Probe::new(
-                    spec,
-                    interval,
-                    timeout,
-                    definition,
-                    now,
-                    &mut self.rng,
-                ))
+                let probe = Probe::new(spec, interval, timeout, definition, now, &mut self.rng);
+                CheckSource::Probe(probe.into())
             }
         }
     }

@@ -142,6 +142,8 @@ impl LocalServices {
         first_run: Instant,
     ) {
         let check = self.tables.checks.get_mut(&state.check_id);
+        let check = check
+            .filter(|it| it.origin == Origin::Container || persist::probe_hash(it) == state.probe);
         let resumed = check.and_then(|check| match &mut check.source {
             CheckSource::Ttl(ttl) => ttl.resume(now, age).then_some(check),
             CheckSource::Probe(_) | CheckSource::Container if check.origin == Origin::Container => {

@@ -82,6 +82,28 @@ fn the_recent_status_of_a_probe_survives_a_restart_until_a_prompt_run() {
 }
 
 #[test]
+fn a_result_counts_only_for_the_definition_that_gave_it() {
+    let tcp = r#"{"Name":"c","TCP":"db:1","Interval":"1s"}"#;
+    let mut before = restart(&TestAgent::new(), 0, &[], &[tcp]);
+    before.advance(1);
+    before.finish_run(Status::Passing, "fine");
+    let definitions = [tcp, &tcp.replace("db", "other"), r#"{"Name":"c","TTL":"1h"}"#];
+    let statuses = definitions.map(|it| restart(&before, 1, &[], &[it]).status("c"));
+    assert_eq!(statuses, [Status::Passing, Status::Critical, Status::Critical]);
+}
+
+#[test]
+fn the_alias_of_another_node_keeps_its_status_while_the_agent_joins() {
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Token":"t","Check":{"AliasNode":"n2"}}"#);
+    before.advance(60);
+    before.finish_run(Status::Passing, "fine");
+    let mut after = restart(&before, 1, &[], &[]);
+    after.advance(1);
+    assert_eq!((after.status("service:web"), after.runs.len()), (Status::Passing, 0));
+}
+
+#[test]
 fn a_steady_status_is_saved_every_five_minutes() {
     let mut agent = TestAgent::new();
     agent.register_check(r#"{"Name":"c","TCP":"db:1","Interval":"1m"}"#);

@@ -105,7 +105,11 @@ fn publish(dir: &Path, unfinished: &Path, last: LogId) -> io::Result<()> {
     File::open(dir)?.sync_all()?;
     // Remove the old snapshots last, because the new one was not durable before.
     for (_, old) in list(dir)?.into_iter().skip(KEPT) {
-        fs::remove_file(old)?;
+        match fs::remove_file(old) {
+            // A server can save its own snapshot while it installs that of the leader.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
     }
     Ok(())
 }
@@ -166,9 +170,12 @@ pub fn write_piece(dir: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// The disk failed. [`io::ErrorKind::InvalidData`]: the pieces are not this snapshot.
+/// The disk failed, and another attempt is safe. [`io::ErrorKind::InvalidData`]: the pieces are not this snapshot.
 pub fn install(dir: &Path, last: LogId) -> io::Result<Store> {
-    let path = dir.join(RECEIVED);
+    // An earlier attempt may have failed after it has renamed the file.
+    let path = [dir.join(RECEIVED), dir.join(file_name(last))].into_iter().find(|it| it.exists());
+    let path =
+        path.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its file is gone"))?;
     let (_, chunks) = Chunks::open(&path)?.begin(last)?;
     let store = restore(chunks)?;
     File::open(&path)?.sync_all()?;
@@ -580,6 +587,27 @@ mod tests {
         let loaded = load_newest(&to).unwrap().unwrap();
         assert_eq!((loaded.last, &loaded.meta[..]), (last(40), &b"meta"[..]));
         assert_eq!(restore(loaded.chunks).unwrap(), store);
+    }
+
+    #[test]
+    fn an_installation_can_be_repeated_and_asks_for_new_pieces_if_they_are_gone() {
+        let temporary = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [from, to] = temporary.each_ref().map(|it| it.path().to_owned());
+        let store = save_state(&from, last(40));
+        assert_eq!(install(&to, last(40)).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        send(&from, &to, last(40), 1 << 30);
+        (0..2).for_each(|_| assert_eq!(install(&to, last(40)).unwrap(), store));
+    }
+
+    #[test]
+    fn two_threads_can_remove_the_same_old_snapshots() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        (0..2_000).for_each(|it| fs::write(dir.join(file_name(last(it))), "").unwrap());
+        thread::scope(|scope| {
+            _ = [3_000, 3_001].map(|it| scope.spawn(move || save_some(dir, &[it])));
+        });
+        assert_eq!(list(dir).unwrap().len(), KEPT);
     }
 
     #[test]

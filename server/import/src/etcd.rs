@@ -2,12 +2,13 @@
 
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_base::json::items;
 use tribune_base::json::{base64, base64_decode};
 use tribune_client::command::client::Client;
 
 use super::consul::fails_with;
 use super::http;
-use super::object::{items, text};
+use super::object::text;
 use super::source::{Entry, State};
 
 /// Gets a token for the next requests, which expires after a few minutes. `credentials` is `user:password`.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_api::v1::diagnosis::COPY_MARK;
 use tribune_base::hash::{fnv1a, fnv1a_from};
+use tribune_base::json::items;
 
 use super::{bridge, canonical};
 
@@ -334,11 +335,6 @@ fn is_nameless(query: &Value) -> bool {
 /// The text in a field, or an empty one.
 pub(super) fn text<'a>(body: &'a Value, field: &str) -> &'a str {
     body[field].as_str().unwrap_or_default()
-}
-
-/// The elements of a list that may be missing.
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 impl Omission {

@@ -13,10 +13,11 @@ use flate2::read::GzDecoder;
 use rmpv::Value as Packed;
 use serde_json::{Value, json};
 use tribune_base::json::base64;
+use tribune_base::json::items;
 use tribune_base::secret::Digest;
 
 use super::consul::service_row;
-use super::object::{self, Kind, Objects, items, text};
+use super::object::{self, Kind, Objects, text};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

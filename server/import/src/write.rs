@@ -5,11 +5,12 @@ use hyper::Method;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tribune_base::json::base64_decode;
+use tribune_base::json::items;
 use tribune_client::command::client::{Client, Reply};
 
 use super::consul::{self, fails_with};
 use super::journal::Journal;
-use super::object::{Kind, Omission, Part, is_mirrored, items, text};
+use super::object::{Kind, Omission, Part, is_mirrored, text};
 use super::plan::{Change, LACKS_PARENT, Plan};
 use super::{batch, canonical, http};
 

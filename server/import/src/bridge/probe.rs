@@ -1,13 +1,14 @@
 //! Finds out what is behind an address, and whether it hides rows from the token.
 
 use serde_json::Value;
+use tribune_base::json::items;
 use tribune_client::ApiClient;
 
 use super::catalog::Side;
 use super::machine::SAME_CLUSTER;
 use super::read;
 use crate::consul::{MANAGEMENT_POLICY, fails_with};
-use crate::object::{items, text};
+use crate::object::text;
 
 /// Why no bridge may run between these addresses. `None` also if a side does not answer.
 pub(super) async fn obstacle(apis: [&ApiClient; 2], writes_to_consul: bool) -> Option<String> {

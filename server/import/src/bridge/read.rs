@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep_until};
+use tribune_base::json::items;
 use tribune_client::ApiClient;
 use tribune_client::command::client::Reply;
 use tribune_client::follow::BlockingQuery;
@@ -19,7 +20,7 @@ use super::catalog::{Catalog, Check, Head, Node, Servers, Service, Side, or_empt
 use super::machine::Observation;
 use super::probe;
 use crate::http;
-use crate::object::{items, text};
+use crate::object::text;
 
 /// An observation, or the reason why the side cannot be read.
 pub(super) type Seen = (Side, Result<Observation, String>);

@@ -2,6 +2,7 @@
 
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_base::json::items;
 use tribune_client::ApiClient;
 use tribune_client::command::client::Reply;
 
@@ -10,7 +11,7 @@ use super::machine::Outcome;
 use super::probe;
 use super::work::{Operation, Work};
 use crate::http;
-use crate::object::{items, text};
+use crate::object::text;
 
 /// Fails unless `source` says that the missing originals do not exist. A list may omit a row without a sign, if the
 /// token may not see it. A transaction that gets the row tells both cases apart.

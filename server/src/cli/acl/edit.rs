@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 use tribune_base::hcl;
+use tribune_base::json::items;
 
 use super::kind::{Effect, Item, ROLE, TOKEN, Verb};
 use super::missing;
 use super::object::ObjectCommand;
-use super::print::{self, items, text};
+use super::print::{self, text};
 use crate::cli::client::Client;
 use crate::cli::terminal::{Failure, Terminal};
 

@@ -3,10 +3,11 @@
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches, Subcommand};
 use serde_json::{Value, json};
+use tribune_base::json::items;
 
 use super::connect;
 use super::kind::{Effect, Flag, KINDS, Kind, TOKEN, Verb};
-use super::print::{self, Format, items, text};
+use super::print::{self, Format, text};
 use crate::cli::client::{Client, Reply};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};

@@ -5,6 +5,7 @@ use serde::Serialize as _;
 use serde_json::ser::PrettyFormatter;
 use serde_json::{Serializer, Value};
 use tribune_base::json;
+use tribune_base::json::items;
 
 use super::kind::{Field, GRANT_LISTS, Kind, POLICY, ROLE, Show};
 use crate::cli::terminal::Terminal;
@@ -106,11 +107,6 @@ fn section(value: &Value, label: &str, show: &dyn Fn(&Value) -> String) -> Strin
 
 fn indent(lines: &str) -> String {
     lines.lines().map(|it| format!("   {it}\n")).collect()
-}
-
-/// Returns the elements of a list, which may be `null`.
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Returns a value without the punctuation of JSON.

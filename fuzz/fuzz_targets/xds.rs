@@ -1,5 +1,5 @@
-//! Three answers of the API, one on each line: the resolvers, the splitters, and the instances of any service. The rest
-//! is the stream of a client.
+//! Three answers of the API, one on each line: the resolvers, the splitters and routers, and the instances of any
+//! service. The rest is the stream of a client.
 #![cfg_attr(fuzzing, no_main)]
 
 use std::net::SocketAddr;
@@ -38,8 +38,7 @@ fuzz_target!(|bytes: &[u8]| {
             let body = match query.request() {
                 it if !query.pause.is_zero() || it.query.contains("&index=") => continue,
                 it if it.path.ends_with("/service-resolver") => resolvers,
-                it if it.path.ends_with("/service-splitter") => splitters,
-                it if it.path.ends_with("/service-router") => b"[]",
+                it if it.path.starts_with("/v1/config/") => splitters,
                 _ => instances,
             };
             let response = Response { meta, ..Response::json(200, body.to_vec()) };

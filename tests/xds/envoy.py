@@ -1,10 +1,10 @@
 """The Envoy in TRIBUNE_ENVOY_BINARY follows endpoints through a client agent of a secure cluster, over TLS."""
 
-import http.client
+import http.client, signal
 from cluster import *
 
 TYPES = "type.googleapis.com/envoy.extensions.filters"
-client_agent("c1", "127.0.0.1", "-hcl=xds_tls = true")
+c1 = client_agent("c1", "127.0.0.1", "-hcl=xds_tls = true")
 created = json.loads(tribune("acl", "token", "create", "-format=json", "-policy-name=reader"))
 for port, version, weight in [(9000, "1", 3), (9001, "1", 1), (9002, "2", 1), (9003, "", 1)]:
     serve(lambda it: (200, str(it.server.server_port)), port)
@@ -18,7 +18,12 @@ listeners = write("listeners.json", json.dumps({"static_resources": {"listeners"
         "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [{"match": {"prefix": "/"}, "route": {"cluster": "web"}}]}]},
         "http_filters": [{"name": "router", "typed_config": {"@type": f"{TYPES}.http.router.v3.Router"}}]}}]}]}]}}))
 assert "Name the file of its authority" in attempt(BINARY, "xds", "bootstrap", "-envoy", "-http-addr=127.0.0.1:8500")[1]
-config = bootstrap(created["SecretID"], "-envoy", "-ca-file=c1/tls/ca.pem", "web")
+static = sorted(bootstrap(created["SecretID"], "-envoy", "-ca-file=c1/tls/ca.pem", "web").splitlines())
+assert "Envoy must restart" in static[0], static
+run(os.environ["TRIBUNE_ENVOY_BINARY"], "--mode", "validate", "--config-yaml", static[1])
+tribune("tls", "ca", "create"), tribune("tls", "cert", "create", "-cli")
+config = bootstrap(created["SecretID"], "-envoy", "-ca-file=c1/tls/ca.pem", "-sds-dir=sds", "-xds-addr=https://localhost:18000",
+                   "-client-cert=dc1-cli-consul-0.pem", "-client-key=dc1-cli-consul-0-key.pem", "web")
 start("envoy", os.environ["TRIBUNE_ENVOY_BINARY"], "--disable-hot-restart", "--concurrency", "1", "-c", listeners, "--config-yaml", config)
 connection = http.client.HTTPConnection("127.0.0.1", 10000, timeout=10)
 
@@ -43,6 +48,21 @@ register("web", 9001, status="critical")
 has_shares(call, {9000: 90, 9002: 10})
 deregister("web", 9000)
 has_shares(call, {9003: 90, 9002: 10})
+
+print("after a rotation, Envoy gives up a silent agent, and trusts its new certificate")
+old = read("c1/tls/ca.pem")
+tribune("cluster-key", "rotate")
+eventually("the agent has only the new CA", lambda: "stable" in tribune("cluster-key", "status")
+           and old != read("c1/tls/ca.pem") and read("c1/tls/ca.pem").count("BEGIN") == 1)
+connections = lambda: {it.split()[2] for it in run("ss", "-Htn", "state", "established", "dport", "18000").splitlines()}
+before = connections()
+c1.send_signal(signal.SIGSTOP)
+eventually("Envoy closes the connection", lambda: before - connections())
+c1.kill(), c1.wait()
+client_agent("c1", "127.0.0.1", "-hcl=xds_tls = true")
+register("web", 9001, Meta={"version": "1"})
+reaches(call, 9001, 9002)
+
 tribune("acl", "token", "delete", f"-id={created['AccessorID']}")
 reaches(call, 503)
 assert "rejected" not in read("c1.log")

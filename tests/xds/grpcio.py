@@ -1,6 +1,6 @@
 """Unmodified grpcio follows services through a client agent of a secure cluster."""
 
-import concurrent.futures, itertools, signal
+import asyncio, concurrent.futures, itertools, signal
 from cluster import *
 
 os.environ["GRPC_VERBOSITY"] = "none"
@@ -27,13 +27,13 @@ def serve_instance(service, port, **fields):
     register(service, port, **fields)
 
 
-def dial(name):
+def dial(name, method="Port", timeout=10):
     """Returns a function that makes a call, and returns the port that has answered or the code of the error."""
-    method = grpc.insecure_channel(f"xds:///{name}").unary_unary("/test/Port")
+    method = grpc.insecure_channel(f"xds:///{name}").unary_unary(f"/test/{method}")
 
     def call():
         try:
-            return int(method(b"", timeout=10))
+            return int(method(b"", timeout=timeout))
         except grpc.RpcError as error:
             return error.code().name
     return call
@@ -106,16 +106,68 @@ def splits_for_a_canary():
     reaches(shop, 9200, 9201, 9202)
     with Load(shop):
         assert 'service-resolver/shop does not define it' in canary("shop", 0)
-        printed = write_entry(f'kind = "service-resolver"  name = "shop"  request_timeout = "1s"  {SUBSETS}')
-        assert "RequestTimeout is not applied" in printed and "define" not in printed, printed
+        printed = write_entry(f'kind = "service-resolver"  name = "shop"  connect_timeout = "1s"  {SUBSETS}')
+        assert "ConnectTimeout is not applied" in printed and "define" not in printed, printed
         reaches(shop, 9200, 9201)
         assert "Warning" not in write_entry(f'kind = "service-resolver"  name = "shop"  {SUBSETS}') + canary("shop", 100)
         reaches(shop, 9202)
         canary("shop", 10)
-    assert "RequestTimeout is not applied" in read("c1.log")
+    assert "ConnectTimeout is not applied" in read("c1.log")
     has_shares(shop, {9200: 45, 9201: 45, 9202: 10})
     register("shop", 9202, status="critical", Meta={"version": "2"})
     reaches(shop, 9200, 9201)
+
+
+def has_thousands_of_open_calls():
+    async def call_all(count):
+        all_open = asyncio.Barrier(count)
+        arrived = asyncio.Semaphore(100)  # The server refuses calls when too many wait for a handler.
+
+        async def answer(*_):
+            arrived.release()
+            await all_open.wait()
+            return b"ok"
+
+        async def call():
+            await arrived.acquire()
+            return await method(b"", timeout=120, wait_for_ready=True)
+
+        handler = grpc.method_handlers_generic_handler("test", {"Wait": grpc.unary_unary_rpc_method_handler(answer)})
+        server = grpc.aio.server(handlers=[handler])
+        register("crowded", server.add_insecure_port("127.0.0.1:9400"))
+        await server.start()
+        async with grpc.aio.insecure_channel("xds:///crowded") as channel:
+            method = channel.unary_unary("/test/Wait")
+            answers = await asyncio.gather(*(call() for _ in range(count)))
+        await server.stop(0)
+        return answers
+    assert asyncio.run(call_all(5000)) == [b"ok"] * 5000
+
+
+def gets_retries_and_timeouts():
+    attempts = itertools.count()
+    flaky = lambda _, context: b"1" if next(attempts) % 2 else context.abort(grpc.StatusCode.UNAVAILABLE, "")
+    # grpcio ends such calls up to two seconds early.
+    slow = lambda *_: time.sleep(5) or b"1"
+    methods = {"Get": flaky, "GetPaid": flaky, "Slow": slow, "SlowReport": slow}
+    handler = grpc.method_handlers_generic_handler("test", {name: grpc.unary_unary_rpc_method_handler(it) for name, it in methods.items()})
+    server = grpc.server(concurrent.futures.ThreadPoolExecutor(4), [handler])
+    register("flaky", server.add_insecure_port("127.0.0.1:9401"), Tags=["v1"])
+    server.start()
+    get, pay, slow, report = (dial("flaky", it) for it in methods)
+    successes = lambda call: [call() for _ in range(100)].count(1)
+    eventually("half of the calls fail", lambda: successes(get) == 50)
+    assert "Warning" not in write_entry('kind = "service-resolver"  name = "flaky"  request_timeout = "4s"') + write_entry("""
+        kind = "service-router"  name = "flaky"  routes = [
+          { match { http { path_exact = "/test/GetPaid" } }  destination { request_timeout = "1m" } },
+          { match { http { path_prefix = "/TEST/SlowR"  case_insensitive = true } }  destination { request_timeout = "1m" } },
+          { match { http { path_prefix = "/test/Get" } }
+            destination { request_timeout = "1m"  num_retries = 2  retry_on = ["unavailable"] } }]""")
+    eventually("running channels have the timeouts", lambda: (slow(), report()) == ("DEADLINE_EXCEEDED", 1))
+    assert [successes(it) for it in (get, dial("v1.flaky", "Get"), pay)] == [100, 100, 50]
+    tribune("config", "delete", "-kind=service-router", "-name=flaky")
+    eventually("the retries end", lambda: successes(get) == 50)
+    server.stop(0)
 
 
 def fails_over_to_another_datacenter():
@@ -227,6 +279,7 @@ token, accessor = created["SecretID"], created["AccessorID"]
 os.environ["GRPC_XDS_BOOTSTRAP_CONFIG"] = bootstrap(token)
 web, shop = dial("web"), dial("shop")
 for test in [follows_a_rolling_deployment, obeys_weights_health_and_tags, splits_for_a_canary, fails_over_to_another_datacenter,
+             gets_retries_and_timeouts, has_thousands_of_open_calls,
              connects_over_tls_and_a_socket, needs_the_permissions_of_http, outlasts_its_agent, follows_the_default_token,
              opens_channels_without_servers, loses_its_endpoints_with_its_token]:
     began = time.time()

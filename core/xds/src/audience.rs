@@ -10,13 +10,14 @@ use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
 use crate::balance::{self, Locality, Tier};
+use crate::call_policy::CallPolicy;
 use crate::discovery::{Cx, Output, StreamId};
 use crate::entries::ENTRY_KINDS;
 use crate::feed::{Feed, Next};
 use crate::instances::Instances;
 use crate::name::{self, Name};
 use crate::request::{place_of, shortened};
-use crate::resource;
+use crate::resource::{self, Kind};
 use crate::route::{Policy, Route, Target};
 use crate::source::{Failure, Query, Reading, Rows, Selection, Source};
 
@@ -41,6 +42,8 @@ pub(crate) struct Followed {
     pub(crate) streams: BTreeSet<StreamId>,
     /// The encoded endpoints. `None`: they have never been known.
     pub(crate) resource: Option<Bytes>,
+    /// The encoded listener. `None`: the entries have never been known.
+    pub(crate) listener: Option<Bytes>,
     /// `false`: the resource is the last one that was known.
     pub(crate) is_current: bool,
     pub(crate) endpoint_count: usize,
@@ -160,7 +163,9 @@ impl Audience {
 
     fn reroute(&mut self, cx: &mut Cx, name: &Arc<str>) {
         let nowhere = |problem| Route { splits: Vec::new(), problems: [problem].into() };
-        let route = match (self.revocation.clone(), name::parse(name, &cx.zone)) {
+        let parsed = name::parse(name, &cx.zone);
+        self.refresh_listener(cx, name, parsed.as_ref().ok());
+        let route = match (self.revocation.clone(), parsed) {
             (Some(problem), _) | (None, Err(problem)) => Some(nowhere(problem)),
             (None, Ok(Name::Exact(selection))) => Some(Route::to(selection)),
             (None, Ok(Name::Service(service))) => {
@@ -169,6 +174,20 @@ impl Audience {
         };
         self.set_route(cx, name, route);
         self.refresh(cx, name);
+    }
+
+    /// While the entries are unknown, clients keep their timeouts and retries.
+    fn refresh_listener(&mut self, cx: &mut Cx, name: &Arc<str>, parsed: Option<&Name>) {
+        let policies = match (parsed.filter(|_| self.revocation.is_none()), self.policy()) {
+            (Some(it), Some(policy)) => CallPolicy::of_service(it.service(), policy),
+            (Some(_), None) => return,
+            (None, _) => vec![CallPolicy::default()],
+        };
+        let listener = Some(resource::listener(name, policies));
+        if let Some(followed) = self.names.get_mut(name).filter(|it| it.listener != listener) {
+            followed.listener = listener;
+            cx.changed.push((Kind::Listener, Arc::clone(name)));
+        }
     }
 
     /// Starts the feeds that a route needs, and ends those that no route needs any more.
@@ -211,12 +230,13 @@ impl Audience {
         let resource = Some(resource::endpoints(name, localities));
         if resource != followed.resource {
             followed.resource = resource;
-            cx.changed.push(Arc::clone(name));
+            cx.changed.push((Kind::Endpoints, Arc::clone(name)));
         }
     }
 
     fn problems(&self, route: Option<&Route>) -> BTreeSet<String> {
-        let Some(route) = route else {
+        let Some(route) = route.filter(|_| self.revocation.is_some() || self.policy().is_some())
+        else {
             let error = ENTRY_KINDS
                 .iter()
                 .find_map(|it| self.feeds.get(&Source::Entries(it))?.error.as_ref());
@@ -298,8 +318,8 @@ impl Audience {
 
     /// An estimate of the memory of the names and the feeds, with the tasks of their queries, in bytes.
     pub(crate) fn memory_len(&self) -> usize {
-        let names =
-            self.names.values().map(|it| (1 << 10) + it.resource.as_ref().map_or(0, Bytes::len));
+        let len = |it: &Option<Bytes>| it.as_ref().map_or(0, Bytes::len);
+        let names = self.names.values().map(|it| (1 << 10) + len(&it.resource) + len(&it.listener));
         let token_len = self.token.as_ref().map_or(0, |it| it.0.len());
         names.chain(self.feeds.values().map(|it| (8 << 10) + 3 * token_len + it.rows_len)).sum()
     }

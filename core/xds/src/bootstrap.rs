@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
+use crate::proto::UNLIMITED;
 use crate::request::TOKEN_FIELD;
 
 /// How a client reaches its agent.
@@ -63,7 +64,9 @@ impl Bootstrap<'_> {
         };
         let mut credentials = json!({ "type": "insecure" });
         if let Some(Tls { ca_file, identity, .. }) = self.tls {
-            credentials = json!({ "type": "tls", "config": { "ca_certificate_file": ca_file } });
+            // By default, gRPC reads the files again only after ten minutes.
+            let config = json!({ "ca_certificate_file": ca_file, "refresh_interval": "10s" });
+            credentials = json!({ "type": "tls", "config": config });
             if let Some((certificate, key)) = identity {
                 credentials["config"]["certificate_file"] = certificate.into();
                 credentials["config"]["private_key_file"] = key.into();
@@ -79,15 +82,42 @@ impl Bootstrap<'_> {
 
     /// A configuration for Envoy with a cluster for each name. Envoy merges it with a file that has the listeners.
     pub fn for_envoy(&self, names: &[String]) -> Value {
-        let mut service = json!({ "envoy_grpc": { "cluster_name": AGENT_CLUSTER } });
+        self.envoy(names, None)
+    }
+
+    /// Like [`for_envoy`](Self::for_envoy), for an Envoy that reloads the files for TLS. It does that only if further
+    /// files name them (SDS). Also returns these, each with its path in `directory`.
+    pub fn for_envoy_with_sds(
+        &self,
+        names: &[String],
+        directory: &str,
+    ) -> (Value, Vec<(String, Value)>) {
+        let file = |(kind, secret): (&str, Value)| {
+            let resource =
+                json!({ "@type": format!("{TYPES}{SECRET}"), "name": kind, kind: secret });
+            (sds_path(directory, kind), json!({ "resources": [resource] }))
+        };
+        (self.envoy(names, Some(directory)), self.secrets().into_iter().map(file).collect())
+    }
+
+    fn envoy(&self, names: &[String], sds_directory: Option<&str>) -> Value {
+        // By default, Envoy connects again after up to 30 seconds.
+        let retry = json!({ "retry_back_off": { "base_interval": "0.5s", "max_interval": "5s" } });
+        let mut service =
+            json!({ "envoy_grpc": { "cluster_name": AGENT_CLUSTER, "retry_policy": retry } });
         if let Some(token) = self.token {
             service["initial_metadata"] = json!([{ "key": "x-consul-token", "value": token }]);
         }
         let source = json!({ "eds_config": { "ads": {}, "resource_api_version": "V3" } });
         // With the weights of endpoints alone, Envoy sends the calls for a split in bursts.
         let balance = json!({ "locality_weighted_lb_config": {} });
-        let cluster = |name| json!({ "name": name, "type": "EDS", "eds_cluster_config": source, "common_lb_config": balance });
-        let clusters = [self.agent_cluster()].into_iter().chain(names.iter().map(cluster));
+        let limits = json!({ "max_connections": UNLIMITED, "max_pending_requests": UNLIMITED, "max_requests": UNLIMITED });
+        let cluster = |name| {
+            json!({ "name": name, "type": "EDS", "eds_cluster_config": source, "common_lb_config": balance,
+            "circuit_breakers": { "thresholds": [limits] } })
+        };
+        let clusters =
+            [self.agent_cluster(sds_directory)].into_iter().chain(names.iter().map(cluster));
         let stream = json!({ "api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [service],
             "set_node_on_first_message_only": true });
         json!({
@@ -97,7 +127,7 @@ impl Bootstrap<'_> {
         })
     }
 
-    fn agent_cluster(&self) -> Value {
+    fn agent_cluster(&self, sds_directory: Option<&str>) -> Value {
         let (kind, address) = match self.address {
             Address::Tcp(host, port) => {
                 let kind = if host.parse::<IpAddr>().is_ok() { "STATIC" } else { "STRICT_DNS" };
@@ -106,42 +136,67 @@ impl Bootstrap<'_> {
             Address::Unix(path) => ("STATIC", json!({ "pipe": { "path": path } })),
         };
         let endpoints = json!([{ "lb_endpoints": [{ "endpoint": { "address": address } }] }]);
-        let http2 = json!({ "@type": format!("{TYPES}{HTTP_OPTIONS}"), "explicit_http_config": { "http2_protocol_options": {} } });
+        // Without pings, Envoy never notices that the agent's machine has vanished.
+        let options = json!({ "connection_keepalive": { "interval": "10s", "timeout": "10s" } });
+        let http2 = json!({ "@type": format!("{TYPES}{HTTP_OPTIONS}"), "explicit_http_config": { "http2_protocol_options": options } });
         let mut cluster = json!({
             "name": AGENT_CLUSTER,
             "type": kind,
+            // By default, Envoy tries only ::1 for localhost.
+            "dns_lookup_family": "ALL",
             "load_assignment": { "cluster_name": AGENT_CLUSTER, "endpoints": endpoints },
             "typed_extension_protocol_options": { HTTP_OPTIONS: http2 },
         });
-        if let (Some(tls), Address::Tcp(host, _)) = (&self.tls, self.address) {
-            cluster["transport_socket"] = tls.for_envoy(host);
+        let secrets = self.secrets();
+        if !secrets.is_empty() {
+            cluster["transport_socket"] = tls_socket(secrets, sds_directory);
         }
         cluster
     }
-}
 
-impl Tls<'_> {
-    fn for_envoy(&self, host: &str) -> Value {
-        let name = self.server_name.unwrap_or(host);
+    /// The files for TLS in Envoy's form, each with its kind. Empty: the connection is plain.
+    fn secrets(&self) -> Vec<(&'static str, Value)> {
+        let (Some(tls), Address::Tcp(host, _)) = (&self.tls, self.address) else {
+            return Vec::new();
+        };
+        let name = tls.server_name.unwrap_or(host);
         let kind = if name.parse::<IpAddr>().is_ok() { "IP_ADDRESS" } else { "DNS" };
-        let mut context = json!({
-            "alpn_protocols": ["h2"],
-            // By default, Envoy offers only TLS 1.2 to the servers that it calls.
-            "tls_params": { "tls_maximum_protocol_version": "TLSv1_3" },
-            "validation_context": {
-                "trusted_ca": { "filename": self.ca_file },
-                "match_typed_subject_alt_names": [{ "san_type": kind, "matcher": { "exact": name } }],
-            },
+        let trust = json!({
+            "trusted_ca": { "filename": tls.ca_file },
+            "match_typed_subject_alt_names": [{ "san_type": kind, "matcher": { "exact": name } }],
         });
-        if let Some((certificate, key)) = self.identity {
-            context["tls_certificates"] = json!([{ "certificate_chain": { "filename": certificate }, "private_key": { "filename": key } }]);
-        }
-        let config =
-            json!({ "@type": format!("{TYPES}{TLS_CONTEXT}"), "common_tls_context": context });
-        json!({ "name": "envoy.transport_sockets.tls", "typed_config": config })
+        let own = tls.identity.map(|(certificate, key)| {
+            json!({ "certificate_chain": { "filename": certificate }, "private_key": { "filename": key } })
+        });
+        [(TRUST, trust)].into_iter().chain(own.map(|it| ("tls_certificate", it))).collect()
     }
 }
 
+fn tls_socket(secrets: Vec<(&str, Value)>, sds_directory: Option<&str>) -> Value {
+    // By default, Envoy offers only TLS 1.2 to the servers that it calls.
+    let mut context = json!({ "alpn_protocols": ["h2"], "tls_params": { "tls_maximum_protocol_version": "TLSv1_3" } });
+    for (kind, secret) in secrets {
+        let reference = sds_directory.map(|it| {
+            let source = json!({ "path_config_source": { "path": sds_path(it, kind) }, "resource_api_version": "V3" });
+            json!({ "name": kind, "sds_config": source })
+        });
+        match (kind, reference) {
+            (TRUST, None) => context[TRUST] = secret,
+            (TRUST, Some(it)) => context["validation_context_sds_secret_config"] = it,
+            (_, None) => context["tls_certificates"] = json!([secret]),
+            (_, Some(it)) => context["tls_certificate_sds_secret_configs"] = json!([it]),
+        }
+    }
+    let config = json!({ "@type": format!("{TYPES}{TLS_CONTEXT}"), "common_tls_context": context });
+    json!({ "name": "envoy.transport_sockets.tls", "typed_config": config })
+}
+
+fn sds_path(directory: &str, kind: &str) -> String {
+    format!("{directory}/tribune_{kind}.json")
+}
+
+const TRUST: &str = "validation_context";
+const SECRET: &str = "envoy.extensions.transport_sockets.tls.v3.Secret";
 const AGENT_CLUSTER: &str = "tribune_xds";
 const TYPES: &str = "type.googleapis.com/";
 const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";

@@ -12,14 +12,14 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
-use crate::name::{self, Name};
+use crate::name;
 use crate::request::Request;
+use crate::resource::Kind;
 use crate::session::Session;
-use crate::source::{Query, QueryId, Reading, Selection};
+use crate::source::{Query, QueryId, Reading};
 use crate::status;
 
-/// The streams of an agent, and the queries for them. After each call, drain [`poll_output`](Self::poll_output). The
-/// machine has no timer: queries return often enough.
+/// The streams of an agent, and the queries for them. After each call, drain [`poll_output`](Self::poll_output).
 #[derive(Debug)]
 pub struct Discovery {
     sessions: BTreeMap<StreamId, Session>,
@@ -60,8 +60,8 @@ pub(crate) struct Cx {
     /// The datacenter and the domains of names.
     pub(crate) zone: dns::Config,
     pub(crate) outputs: VecDeque<Output>,
-    /// The names whose endpoints the current step has changed. A step concerns one audience.
-    pub(crate) changed: Vec<Arc<str>>,
+    /// The resources that the current step has changed. A step concerns one audience.
+    pub(crate) changed: Vec<(Kind, Arc<str>)>,
     pub(crate) has_acl: bool,
     last_query: u64,
 }
@@ -134,6 +134,16 @@ impl Discovery {
         session.poll_update(&self.audiences.get(&session.token)?.0)
     }
 
+    /// When to call [`on_timeout`](Self::on_timeout) for a stream. Only its requests set this time.
+    pub fn poll_timeout(&self, stream: StreamId) -> Option<Instant> {
+        self.sessions.get(&stream)?.poll_timeout()
+    }
+
+    /// That time has come. Call [`poll_update`](Self::poll_update) afterwards.
+    pub fn on_timeout(&mut self, now: Instant, stream: StreamId) {
+        self.sessions.get_mut(&stream).into_iter().for_each(|it| it.on_timeout(now));
+    }
+
     /// A stream has ended. The entries of its token stay current for a while, as the views of its services do. So a
     /// program can start again while the servers are down.
     pub fn close(&mut self, now: Instant, stream: StreamId) {
@@ -168,9 +178,9 @@ impl Discovery {
     /// Ends a step that has concerned the audience with this token.
     fn finish(&mut self, token: Option<Digest>) {
         let Some((audience, len)) = self.audiences.get_mut(&token) else { return };
-        for name in self.cx.changed.drain(..) {
+        for (kind, name) in self.cx.changed.drain(..) {
             for stream in audience.get(&name).iter().flat_map(|it| &it.streams) {
-                self.sessions.get_mut(stream).into_iter().for_each(|it| it.on_change(&name));
+                self.sessions.get_mut(stream).into_iter().for_each(|it| it.on_change(kind, &name));
                 self.cx.outputs.push_back(Output::Wake(*stream));
             }
         }
@@ -216,12 +226,7 @@ impl Discovery {
             client.problems.clear();
             client.names.retain_mut(|it| {
                 it.problems.clear();
-                let name = name::parse(&it.name, &self.cx.zone);
-                name.is_ok_and(
-                    |(Name::Service(service) | Name::Exact(Selection { service, .. }))| {
-                        may_read(&service)
-                    },
-                )
+                name::parse(&it.name, &self.cx.zone).is_ok_and(|it| may_read(it.service()))
             });
         }
         clients

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use serde_json::Value;
 use tribune_api::http::{Method, Request};
 use tribune_api::plan::{self, Caller, Context, Plan};
+use tribune_base::json::items;
 
+use crate::call_policy::CallPolicy;
 use crate::request::shortened;
 use crate::source::{Selection, Source};
 
@@ -28,6 +30,8 @@ pub(crate) struct Entry {
     pub(crate) problems: Vec<String>,
     /// The subsets whose filters are invalid.
     pub(crate) invalid_subsets: BTreeSet<String>,
+    /// Those of a router's routes.
+    pub(crate) call_policies: Vec<CallPolicy>,
 }
 
 impl Entries {
@@ -64,9 +68,10 @@ impl Entry {
                 ));
             }
         }
+        let call_policies = CallPolicy::of_router(&fields, &mut problems);
         let name = text(&fields, "Name");
         let problems = problems.iter().map(|it| shortened(&format!("{kind}/{name}: {it}")));
-        Self { problems: problems.collect(), invalid_subsets, fields }
+        Self { problems: problems.collect(), invalid_subsets, call_policies, fields }
     }
 }
 
@@ -97,16 +102,6 @@ pub(crate) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Endpoints cannot express these fields of an entry or of a split.
-const UNAPPLIED: [&str; 6] = [
-    "ConnectTimeout",
-    "LoadBalancer",
-    "RequestHeaders",
-    "RequestTimeout",
-    "ResponseHeaders",
-    "Routes",
-];
+/// Clients do not get these fields of an entry or of a split.
+const UNAPPLIED: [&str; 4] =
+    ["ConnectTimeout", "LoadBalancer", "RequestHeaders", "ResponseHeaders"];

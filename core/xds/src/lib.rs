@@ -8,8 +8,8 @@
 //!          <──────── poll_update ───               <── Reading ──
 //! ```
 //!
-//! A client dials a *name*, such as `web`. Its listener and its cluster never change. Its endpoints carry all the rest:
-//! weights and splits are the weights of localities, and failover is their priorities. So Envoy, which asks only for
+//! A client dials a *name*, such as `web`. Its cluster never changes, and its listener has the timeouts and retries. Its
+//! endpoints carry all the rest: weights and splits are the weights of localities, and failover is their priorities. So Envoy, which asks only for
 //! endpoints, gets the same policy as gRPC.
 //!
 //! The machine reads instances and configuration entries with ordinary blocking queries. Views, permissions and limits
@@ -17,7 +17,7 @@
 //!
 //! # What holds
 //!
-//! * A client gets no endpoints for a name until they are known. A read that fails changes nothing.
+//! * A client gets no listener and no endpoints for a name until they are known. A read that fails changes nothing.
 //! * A token that the servers refuse gets empty endpoints, because clients keep the last ones when a stream ends.
 //! * A client gets the next update when it has confirmed the last one, and then gets the newest state.
 //!
@@ -31,6 +31,7 @@
 mod audience;
 mod balance;
 pub mod bootstrap;
+mod call_policy;
 #[doc(hidden)]
 pub mod client;
 mod discovery;

@@ -14,8 +14,15 @@ use crate::source::Selection;
 pub(crate) enum Name {
     /// A service, as its splitter and its resolver direct.
     Service(String),
-    /// The instances with a tag or in a datacenter. No entry applies to them.
+    /// The instances with a tag or in a datacenter. No entry selects among them.
     Exact(Selection),
+}
+
+impl Name {
+    pub(crate) fn service(&self) -> &str {
+        let (Self::Service(service) | Self::Exact(Selection { service, .. })) = self;
+        service
+    }
 }
 
 /// Upper and lower case are equal. A port at the end has no meaning, but many programs insist on one.

@@ -124,16 +124,46 @@ pub(crate) struct Route {
     pub(crate) route: RouteAction,
 }
 
-#[derive(Message)]
+#[derive(Clone, Message, PartialEq)]
 pub(crate) struct RouteMatch {
     #[prost(string, optional, tag = 1)]
     pub(crate) prefix: Option<String>,
+    #[prost(string, optional, tag = 2)]
+    pub(crate) path: Option<String>,
+    #[prost(message, optional, tag = 4)]
+    pub(crate) case_sensitive: Option<bool>,
 }
 
 #[derive(Message)]
 pub(crate) struct RouteAction {
     #[prost(string, tag = 1)]
     pub(crate) cluster: String,
+    #[prost(message, optional, tag = 9)]
+    pub(crate) retry_policy: Option<RetryPolicy>,
+    #[prost(message, optional, tag = 36)]
+    pub(crate) max_stream_duration: Option<MaxStreamDuration>,
+}
+
+#[derive(Clone, Message, PartialEq)]
+pub(crate) struct RetryPolicy {
+    #[prost(string, tag = 1)]
+    pub(crate) retry_on: String,
+    #[prost(message, required, tag = 2)]
+    pub(crate) num_retries: u32,
+}
+
+#[derive(Message)]
+pub(crate) struct MaxStreamDuration {
+    #[prost(message, required, tag = 1)]
+    pub(crate) max_stream_duration: Duration,
+}
+
+#[derive(Message)]
+pub(crate) struct Duration {
+    #[prost(uint64, tag = 1)]
+    pub(crate) seconds: u64,
+    #[prost(uint32, tag = 2)]
+    pub(crate) nanos: u32,
 }
 
 #[derive(Message)]
@@ -144,6 +174,20 @@ pub(crate) struct Cluster {
     pub(crate) r#type: i32,
     #[prost(message, required, tag = 3)]
     pub(crate) eds_cluster_config: EdsClusterConfig,
+    #[prost(message, required, tag = 10)]
+    pub(crate) circuit_breakers: CircuitBreakers,
+}
+
+#[derive(Message)]
+pub(crate) struct CircuitBreakers {
+    #[prost(message, repeated, tag = 1)]
+    pub(crate) thresholds: Vec<Thresholds>,
+}
+
+#[derive(Message)]
+pub(crate) struct Thresholds {
+    #[prost(message, required, tag = 4)]
+    pub(crate) max_requests: u32,
 }
 
 #[derive(Message)]
@@ -224,6 +268,9 @@ pub(crate) const V3: i32 = 2;
 
 /// Of `LbEndpoint::health_status`.
 pub(crate) const HEALTHY: i32 = 1;
+
+/// Replaces the default of a circuit breaker, which is 1,024. Some clients read the field as a signed number.
+pub(crate) const UNLIMITED: u32 = i32::MAX as u32;
 
 /// A message as gRPC frames it: without compression, and after its length.
 pub(crate) fn framed(message: &impl Message) -> Bytes {

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::balance::Locality;
+use crate::call_policy::CallPolicy;
 use crate::proto::{self, Any};
 
 /// The kinds of resources, in the order in which gRPC asks for them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// Leads from a name to its cluster.
+    /// Leads from a name to its cluster, and has the timeouts and retries.
     Listener,
     /// Leads to the endpoints.
     Cluster,
@@ -45,13 +46,22 @@ pub(crate) fn update(kind: Kind, nonce: u64, resources: Vec<Bytes>) -> Bytes {
 }
 
 /// A listener that sends all calls to the cluster with the same name.
-pub(crate) fn listener(name: &str) -> Bytes {
-    let route = proto::Route {
-        r#match: proto::RouteMatch { prefix: Some(String::new()) },
-        route: proto::RouteAction { cluster: name.to_owned() },
+pub(crate) fn listener(name: &str, policies: Vec<CallPolicy>) -> Bytes {
+    let route = |CallPolicy { methods, timeout, retries }| proto::Route {
+        r#match: methods,
+        route: proto::RouteAction {
+            cluster: name.to_owned(),
+            retry_policy: retries,
+            max_stream_duration: timeout.map(|it| proto::MaxStreamDuration {
+                max_stream_duration: proto::Duration {
+                    seconds: it.as_secs(),
+                    nanos: it.subsec_nanos(),
+                },
+            }),
+        },
     };
-    let host =
-        proto::VirtualHost { name: "all".into(), domains: vec!["*".into()], routes: vec![route] };
+    let routes = policies.into_iter().map(route).collect();
+    let host = proto::VirtualHost { name: "all".into(), domains: vec!["*".into()], routes };
     let router = Any { type_url: ROUTER.to_owned(), value: Bytes::new() };
     let manager = proto::HttpConnectionManager {
         route_config: proto::RouteConfiguration { virtual_hosts: vec![host] },
@@ -66,7 +76,14 @@ pub(crate) fn listener(name: &str) -> Bytes {
 pub(crate) fn cluster(name: &str) -> Bytes {
     let eds_config = proto::ConfigSource { ads: (), resource_api_version: proto::V3 };
     let eds_cluster_config = proto::EdsClusterConfig { eds_config };
-    let cluster = proto::Cluster { name: name.to_owned(), r#type: proto::EDS, eds_cluster_config };
+    let thresholds = vec![proto::Thresholds { max_requests: proto::UNLIMITED }];
+    let circuit_breakers = proto::CircuitBreakers { thresholds };
+    let cluster = proto::Cluster {
+        name: name.to_owned(),
+        r#type: proto::EDS,
+        eds_cluster_config,
+        circuit_breakers,
+    };
     cluster.encode_to_vec().into()
 }
 

@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use tribune_base::json::items;
 
-use crate::entries::{ENTRY_KINDS, Entries, Entry, is_set, items, text};
+use crate::entries::{ENTRY_KINDS, Entries, Entry, is_set, text};
 use crate::request::shortened;
 use crate::source::Selection;
 

@@ -44,8 +44,10 @@ struct Subscription {
     nonce: Option<u64>,
     /// Whether the client has yet to confirm or reject that update.
     is_open: bool,
-    /// When the client has last asked for resources that it had.
-    repeated_at: Option<Instant>,
+    /// Whether the client has asked for resources that it has.
+    wants_repeat: bool,
+    /// It gets them no sooner. This slows the loop with a client that confirms each update twice.
+    next_repeat: Option<Instant>,
 }
 
 #[derive(Clone, Debug)]
@@ -101,18 +103,24 @@ impl Session {
         request.names.retain(|it| it != "*" && it.len() <= NAME_LEN_MAX);
         let is_changed = self.subscribe(cx, audience, kind, &request.names);
         let subscription = &mut self.subscriptions[kind as usize];
-        if request.nonce != subscription.nonce {
-            return;
-        }
-        if std::mem::take(&mut subscription.is_open) {
+        if request.nonce == subscription.nonce && std::mem::take(&mut subscription.is_open) {
             subscription.settle(request.rejection.as_deref());
             if let Some(reason) = request.rejection {
                 self.rejections += 1;
                 self.warn(cx, format!("it has rejected an update: {reason}"));
             }
         } else if !is_changed && request.rejection.is_none() {
+            subscription.wants_repeat = true;
             subscription.repeat(now);
         }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.subscriptions.iter().filter(|it| it.wants_repeat).filter_map(|it| it.next_repeat).min()
+    }
+
+    pub(crate) fn on_timeout(&mut self, now: Instant) {
+        self.subscriptions.iter_mut().for_each(|it| it.repeat(now));
     }
 
     /// Replaces the names of a kind. Returns whether they differ.
@@ -130,18 +138,15 @@ impl Session {
         let mut before = std::mem::take(&mut subscription.names);
         for name in names {
             let (name, progress) = before.remove_entry(name.as_str()).unwrap_or_else(|| {
-                let shared = match kind {
-                    Kind::Endpoints => audience.follow(cx, self.stream, name),
-                    Kind::Listener | Kind::Cluster => name.as_str().into(),
-                };
+                let shared = audience.follow(cx, self.stream, name);
                 subscription.due.insert(Arc::clone(&shared));
                 (shared, Progress::Waiting)
             });
             subscription.names.insert(name, progress);
         }
         for name in before.keys() {
-            subscription.due.remove(name);
-            if kind == Kind::Endpoints {
+            self.subscriptions[kind as usize].due.remove(name);
+            if !self.subscriptions.iter().any(|it| it.names.contains_key(name)) {
                 audience.unfollow(cx, self.stream, name);
             }
         }
@@ -149,13 +154,15 @@ impl Session {
     }
 
     pub(crate) fn close(mut self, cx: &mut Cx, audience: &mut Audience) {
-        self.subscribe(cx, audience, Kind::Endpoints, &[]);
+        for kind in Kind::ALL {
+            self.subscribe(cx, audience, kind, &[]);
+        }
     }
 
-    /// The endpoints of a name have changed.
-    pub(crate) fn on_change(&mut self, name: &Arc<str>) {
-        let subscription = &mut self.subscriptions[Kind::Endpoints as usize];
-        if !(subscription.is_open && bug!(P01)) {
+    /// A resource of a name has changed.
+    pub(crate) fn on_change(&mut self, kind: Kind, name: &Arc<str>) {
+        let subscription = &mut self.subscriptions[kind as usize];
+        if subscription.names.contains_key(name) && !(subscription.is_open && bug!(P01)) {
             subscription.due.insert(Arc::clone(name));
         }
     }
@@ -225,15 +232,18 @@ impl Subscription {
         if self.is_open || self.due.is_empty() && !self.wants_all {
             return None;
         }
-        let encode = match kind {
-            Kind::Listener => resource::listener,
-            Kind::Cluster => resource::cluster,
+        // A client deletes each listener and cluster that an update lacks.
+        let names = self.names.keys();
+        let resources = match kind {
+            Kind::Listener => {
+                names.map(|it| audience.get(it)?.listener.clone()).collect::<Option<_>>()?
+            }
+            Kind::Cluster => names.map(|it| resource::cluster(it)).collect(),
             Kind::Endpoints => return self.take_endpoints(audience),
         };
-        // A client deletes each listener and cluster that an update lacks.
         (self.due, self.wants_all) = (BTreeSet::new(), false);
         self.names.values_mut().for_each(|it| *it = Progress::Sent);
-        Some(self.names.keys().map(|it| encode(it)).collect())
+        Some(resources)
     }
 
     fn take_endpoints(&mut self, audience: &Audience) -> Option<Vec<Bytes>> {
@@ -258,11 +268,10 @@ impl Subscription {
         sent.for_each(|it| *it = outcome.clone());
     }
 
-    /// When Envoy replaces a cluster, it repeats its request and waits for the endpoints. The pause ends the loop with a
-    /// client that confirms each update twice.
+    /// When Envoy replaces a cluster, it repeats its request and waits for the endpoints.
     fn repeat(&mut self, now: Instant) {
-        if self.repeated_at.is_none_or(|it| it + REPEAT_PAUSE <= now) {
-            self.repeated_at = Some(now);
+        if self.wants_repeat && self.next_repeat.is_none_or(|it| it <= now) {
+            (self.wants_repeat, self.next_repeat) = (false, Some(now + REPEAT_PAUSE));
             let accepted = self.names.iter().filter(|it| matches!(it.1, Progress::Accepted));
             self.due.extend(accepted.map(|it| Arc::clone(it.0)));
         }

@@ -168,9 +168,9 @@ const V1: &str = "web&filter=Service.Port != 1";
 const V2: &str = "web&filter=Service.Port == 1";
 
 #[test]
-fn listeners_and_clusters_come_at_once_and_all_together() {
+fn listeners_and_clusters_come_all_together_and_before_the_instances_are_known() {
     let mut world = World::new();
-    world.respond("service-resolver", Error::NoServers);
+    world.respond("web", Error::NoServers);
     for kind in [Kind::Listener, Kind::Cluster] {
         let mut nonce = String::new();
         for names in [&["web"][..], &["db", "web"]] {
@@ -182,7 +182,7 @@ fn listeners_and_clusters_come_at_once_and_all_together() {
         world.send(1, &client::request(kind, &[], "", &nonce, None));
         assert!(world.update().is_none());
     }
-    assert!(world.warnings.is_empty());
+    assert!(world.warnings.iter().all(|it| it.starts_with("web cannot be read")));
     world.send(2, &client::request(Kind::Cluster, &[], "", "", None));
     assert!(world.machine.poll_update(StreamId(2)).is_some());
     world.has_warned("all listeners or clusters");
@@ -283,12 +283,65 @@ fn a_rejected_update_is_counted_and_not_sent_again() {
 }
 
 #[test]
-fn a_repeated_request_is_answered_but_causes_no_loop() {
+fn a_repeated_request_is_answered_and_a_second_one_after_a_pause() {
     let mut world = World::following("1");
     world.ask(&["web"], "1");
     world.expect("1=100");
     world.ask(&["web"], "2");
     assert!(world.update().is_none());
+    let later = world.machine.poll_timeout(StreamId(1)).unwrap();
+    world.machine.on_timeout(later, StreamId(1));
+    world.expect("1=100");
+    assert_eq!(world.machine.poll_timeout(StreamId(1)), None);
+}
+
+#[test]
+fn a_listener_waits_for_the_entries_and_changes_only_with_its_own() {
+    let mut world = World::new();
+    let request = |nonce: &str| client::request(Kind::Listener, &["v2.web"], "", nonce, None);
+    world.respond("service-router", Error::NoServers);
+    world.send(1, &request(""));
+    assert!(world.update().is_none());
+    world.has_warned("the configuration entries cannot be read");
+    let router = |name| {
+        list(&json!([{ "Name": name, "Routes": [{ "Destination": { "RetryOn": ["internal"] } }] }]))
+    };
+    for (kind, response, is_sent) in [
+        ("service-router", list(&json!([])), true),
+        ("service-router", router("db"), false),
+        ("service-router", router("web"), true),
+        ("service-router", Error::NoServers.into(), false),
+        ("service-resolver", list(&json!([{ "Name": "web", "RequestTimeout": "1s" }])), true),
+    ] {
+        world.respond(kind, response);
+        let update = world.update().inspect(|it| world.send(1, &request(&it.nonce)));
+        assert_eq!(update.map(|it| it.kind), is_sent.then_some(Kind::Listener));
+    }
+}
+
+#[test]
+fn what_a_route_asks_for_in_vain_is_named() {
+    let to = |it: Value| json!({ "Destination": it });
+    let by = |it: Value| json!({ "Match": { "HTTP": it } });
+    for (route, expected) in [
+        (to(json!({ "Service": "Web", "NumRetries": 4, "RetryOn": ["unavailable"] })), ""),
+        (by(json!({ "PathExact": "/a.B/C" })), ""),
+        (to(json!({ "Service": "db" })), "route 1: Service is not applied"),
+        (to(json!({ "NumRetries": 2 })), "without RetryOn"),
+        (to(json!({ "NumRetries": 9, "RetryOn": ["internal"] })), "from 1 to 4"),
+        (to(json!({ "RetryOn": ["5xx"] })), "RetryOn [\"5xx\"] is not applied"),
+        (to(json!({ "RetryOnConnectFailure": true })), "RetryOnConnectFailure is not applied"),
+        (by(json!({ "PathRegex": "." })), "the later routes are not applied"),
+        (by(json!({ "PathExact": "/a.B" })), "/package.Service/Method"),
+        (by(json!({ "PathPrefix": "a.B" })), "/package.Service/Method"),
+    ] {
+        let routers = json!([{ "Name": "web", "Routes": [route] }]).to_string();
+        let found = problems_of("web", [b"[]", routers.as_bytes(), b"[]"]).join("\n");
+        assert!(
+            found.contains(expected) && found.is_empty() == expected.is_empty(),
+            "{route}: {found}"
+        );
+    }
 }
 
 #[test]
@@ -421,18 +474,13 @@ fn critical_instances_stay_where_the_api_keeps_them() {
 #[test]
 fn what_is_not_applied_is_named() {
     let problems = |resolvers: Value, splitters: Value| {
-        let routers = json!([{ "Name": "routed", "Routes": [{}] }]);
-        let lists = [resolvers, routers, splitters].map(|it| it.to_string());
-        ["WEB", "routed"]
-            .map(|it| problems_of(it, lists.each_ref().map(String::as_bytes)).join("\n"))
+        let lists = [resolvers, json!([]), splitters].map(|it| it.to_string());
+        problems_of("WEB", lists.each_ref().map(String::as_bytes)).join("\n")
     };
-    let resolver = |more| problems(subsets(&more), json!([]))[0].clone();
-    let splits = |splits| problems(subsets(&json!({})), splitter(&splits))[0].clone();
+    let resolver = |more| problems(subsets(&more), json!([]));
+    let splits = |splits| problems(subsets(&json!({})), splitter(&splits));
     let cycle = |field: &str, to: &dyn Fn(&str) -> Value| json!([{ "Name": "web", field: to("db") }, { "Name": "db", field: to("web") }]);
-    assert_eq!(
-        problems(json!([]), json!([])),
-        ["", "service-router/routed: Routes is not applied"]
-    );
+    assert_eq!(problems(json!([]), json!([])), "");
     assert_eq!(
         resolver(json!({ "ConnectTimeout": "0s", "LoadBalancer": { "Policy": "round_robin" } })),
         ""
@@ -466,12 +514,11 @@ fn what_is_not_applied_is_named() {
         (splits(json!([])), "no split has a Weight"),
         (splits(Value::from(vec![json!({ "Weight": 1 }); 129])), "only the first 128"),
         (
-            problems(cycle("Redirect", &|it| json!({ "Service": it })), json!([]))[0].clone(),
+            problems(cycle("Redirect", &|it| json!({ "Service": it })), json!([])),
             "redirects form a cycle",
         ),
         (
-            problems(json!([]), cycle("Splits", &|it| json!([{ "Weight": 1, "Service": it }])))[0]
-                .clone(),
+            problems(json!([]), cycle("Splits", &|it| json!([{ "Weight": 1, "Service": it }]))),
             "web, db form a cycle",
         ),
     ] {

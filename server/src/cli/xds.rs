@@ -1,7 +1,9 @@
 //! `tribune xds`
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use tribune_client::Endpoint;
@@ -30,6 +32,9 @@ pub(crate) struct Bootstrap {
     /// Print a configuration for Envoy, with a cluster for each NAME.
     #[arg(long)]
     envoy: bool,
+    /// With -envoy and TLS: write files into this directory, with which Envoy reloads a new CA or certificate.
+    #[arg(long, value_name = "path", requires = "envoy")]
+    sds_dir: Option<PathBuf>,
     /// Names the client in the status. [default: the name of this host]
     #[arg(long, value_name = "string")]
     id: Option<String>,
@@ -69,7 +74,12 @@ impl Bootstrap {
                 "A client asks its own agent. For another datacenter, use the name NAME.service.DATACENTER.",
             ));
         }
-        let client = open(&self.target, terminal)?;
+        let mut target = self.target.clone();
+        if self.xds_addr.is_some() {
+            // No request is needed, and these files may exist only where the client runs.
+            (target.ca_file, target.client_cert, target.client_key) = (None, None, None);
+        }
+        let client = open(&target, terminal)?;
         let listener = match &self.xds_addr {
             Some(text) => {
                 let (tls, plain) = (text.strip_prefix("https://"), text.strip_prefix("http://"));
@@ -110,11 +120,34 @@ impl Bootstrap {
         let token = client.api.headers.iter().find(|it| it.0 == "X-Consul-Token");
         let bootstrap =
             bootstrap::Bootstrap { address, id: &id, token: token.map(|it| it.1.as_str()), tls };
-        let names = Vec::from_iter(BTreeSet::from_iter(self.args.iter().cloned()));
-        terminal.line(
-            if self.envoy { bootstrap.for_envoy(&names) } else { bootstrap.for_grpc() }.to_string(),
-        );
+        let config =
+            if self.envoy { self.for_envoy(&bootstrap, terminal)? } else { bootstrap.for_grpc() };
+        terminal.line(config.to_string());
         Ok(())
+    }
+
+    fn for_envoy(
+        &self,
+        bootstrap: &bootstrap::Bootstrap<'_>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<serde_json::Value, String> {
+        let names = Vec::from_iter(BTreeSet::from_iter(self.args.iter().cloned()));
+        let Some(directory) = &self.sds_dir else {
+            if bootstrap.tls.is_some() {
+                terminal.note(
+                    "Warning: without -sds-dir, Envoy must restart to load a new CA or certificate",
+                );
+            }
+            return Ok(bootstrap.for_envoy(&names));
+        };
+        let failed = |it| format!("Error writing to {}: {}", directory.display(), describe(&it));
+        let absolute = std::path::absolute(directory).map_err(failed)?;
+        let (config, files) = bootstrap.for_envoy_with_sds(&names, &absolute.to_string_lossy());
+        fs::create_dir_all(directory).map_err(failed)?;
+        for (path, content) in files {
+            fs::write(path, content.to_string()).map_err(failed)?;
+        }
+        Ok(config)
     }
 }
 

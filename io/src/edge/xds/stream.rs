@@ -175,10 +175,17 @@ impl<'a> Open<'a> {
                 }
                 continue;
             }
+            let agent = &self.server.api.agent;
+            let pause =
+                self.server.lock().machine.poll_timeout(self.id).map(|it| it.since(agent.now()));
             tokio::select! {
                 biased;
                 _ = shedding.changed() => return Err(exhausted(budget.refuse(Purpose::Queries))),
                 () = self.wake.notified() => may_be_due = true,
+                () = sleep(pause.unwrap_or_default()), if pause.is_some() => {
+                    self.server.lock().machine.on_timeout(agent.now(), self.id);
+                    may_be_due = true;
+                }
                 room = poll_fn(|cx| output.poll_capacity(cx)), if may_be_due => {
                     room.ok_or(None)?.map_err(|_| None)?;
                 }

@@ -4,6 +4,7 @@
 
 mod address;
 mod exchange;
+mod proxy;
 
 use std::fmt::Display;
 
@@ -181,7 +182,7 @@ fn read_headers(pairs: &[(String, String)]) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-/// The variables that Go's client would take a proxy from, of those that are set. This client connects directly.
+/// The variables that Go's client would take a proxy from, of those that are set. Checks and handlers connect directly.
 pub fn ignored_proxies() -> impl Iterator<Item = &'static str> {
     let names = ["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"];
     names.into_iter().filter(|it| std::env::var_os(it).is_some_and(|it| !it.is_empty()))

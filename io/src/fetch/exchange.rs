@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinSet;
 use tribune_local::definition::Tls;
 
-use super::{Hop, address};
+use super::{Hop, address, proxy};
 use crate::tls::{Connector, Stream};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -58,7 +58,14 @@ pub(super) async fn start(
 ) -> Result<(Parts, Body), Failure> {
     let tls = (hop.url.scheme() == "https").then_some(tls);
     let protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let (stream, _) = connector.connect_for(&address::socket(&hop.url), tls, protocols).await?;
+    let target = address::socket(&hop.url);
+    let stream = if connector.uses_proxy
+        && let Some(proxy) = proxy::of(&hop.url)?
+    {
+        connector.secure(proxy::tunnel(&proxy, &target).await?, &target, tls, protocols).await?
+    } else {
+        connector.connect_for(&target, tls, protocols).await?.0
+    };
     let is_http2 =
         matches!(&stream, Stream::Tls(it) if it.get_ref().1.alpn_protocol() == Some(b"h2"));
     let (mut request, mut tasks) = (head(hop)?, JoinSet::new());

@@ -228,7 +228,7 @@ impl super::Connector {
             own.presenter().map_err(|_| "the key does not belong to the client certificate")?;
         let trusted =
             trusted.map(|it| parse(it, None)).transpose()?.map_or_else(system, |it| it.trusted);
-        Ok(Self { configs: Some(Configs::new(trusted, own).into()) })
+        Ok(Self { configs: Some(Configs::new(trusted, own).into()), ..Self::default() })
     }
 
     /// Returns a connector that trusts these certificates in DER, or the system's if there are none.
@@ -237,7 +237,7 @@ impl super::Connector {
             let trusted = certificates.iter().map(|it| it.clone().into()).collect();
             Configs::new(trusted, None).into()
         });
-        Self { configs }
+        Self { configs, ..Self::default() }
     }
 }
 

@@ -44,6 +44,7 @@ pub use settings::{Settings, SettingsError, cipher_suite};
 pub struct Connector {
     /// `None`: the system's certificate authorities, and no certificate for the agent.
     configs: Option<Arc<Configs>>,
+    pub(crate) uses_proxy: bool,
 }
 
 /// A connection.
@@ -62,7 +63,13 @@ impl Connector {
     /// A file is invalid. The operator must correct it.
     pub fn new(files: &Files) -> Result<Self, FilesError> {
         let configs = (*files != Files::default()).then(|| files.load().map(Arc::new));
-        Ok(Self { configs: configs.transpose()? })
+        Ok(Self { configs: configs.transpose()?, ..Self::default() })
+    }
+
+    /// Makes the [requests](crate::fetch::Request) with this connector obey `HTTPS_PROXY` and `NO_PROXY`.
+    #[must_use]
+    pub fn with_proxy(self) -> Self {
+        Self { uses_proxy: true, ..self }
     }
 
     /// Connects to `host:port`. Tries all addresses of the host. `tls` says how to
@@ -87,7 +94,18 @@ impl Connector {
         protocols: Vec<Vec<u8>>,
     ) -> Result<(Stream, Peer), ConnectError> {
         let (stream, peer) = connect(address).await?;
-        let Some(tls) = tls else { return Ok((Stream::Plain(stream), peer)) };
+        Ok((self.secure(stream, address, tls, protocols).await?, peer))
+    }
+
+    /// Makes the handshake on a stream that leads to `address`, if there is one to make.
+    pub(crate) async fn secure(
+        &self,
+        stream: TcpStream,
+        address: &str,
+        tls: Option<&Tls>,
+        protocols: Vec<Vec<u8>>,
+    ) -> Result<Stream, ConnectError> {
+        let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
         let host = match tls.server_name.as_str() {
             "" => dial::host(address),
             name => name,
@@ -99,7 +117,7 @@ impl Connector {
         let connector = TlsConnector::from(Arc::clone(config));
         let handshake = connector.with_alpn(protocols).connect(name, stream).await;
         let stream = handshake.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
-        Ok((Stream::Tls(Box::new(stream.into())), peer))
+        Ok(Stream::Tls(Box::new(stream.into())))
     }
 }
 

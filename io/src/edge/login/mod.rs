@@ -123,11 +123,16 @@ impl From<&str> for VerifyError {
     }
 }
 
-/// Requests a JSON document, with POST if there is a body.
-async fn fetch(site: &Site, token: Option<&Secret>, body: Option<Value>) -> Result<Value, String> {
+/// Requests a JSON document, with POST if there is a body. `reviewer` is the token for a Kubernetes API, which is reached
+/// without a proxy.
+async fn fetch(
+    site: &Site,
+    reviewer: Option<&Secret>,
+    body: Option<Value>,
+) -> Result<Value, String> {
     let headers = [("Accept", "application/json, */*"), ("Content-Type", "application/json")];
     let mut headers = headers.map(|(name, it)| (name.to_owned(), it.to_owned())).to_vec();
-    headers.extend(token.map(|it| ("Authorization".to_owned(), format!("Bearer {}", it.0))));
+    headers.extend(reviewer.map(|it| ("Authorization".to_owned(), format!("Bearer {}", it.0))));
     let request = Request {
         url: site.url.clone(),
         method: if body.is_some() { "POST" } else { "GET" }.to_owned(),
@@ -137,6 +142,7 @@ async fn fetch(site: &Site, token: Option<&Secret>, body: Option<Value>) -> Resu
         ..Request::default()
     };
     let (connector, url) = (Connector::trusting(&site.authorities), &site.url);
+    let connector = if reviewer.is_some() { connector } else { connector.with_proxy() };
     let response = request.send(&connector, FETCH_MAX).await;
     let response = response.map_err(|error| format!("{url}: {}", error.reason))?;
     if !response.status.is_success() {

@@ -17,7 +17,7 @@ pub(super) struct Checks {
 impl Checks {
     pub(super) fn new(connector: Connector) -> Self {
         if let Some(name) = fetch::ignored_proxies().next() {
-            warn!("{name} is ignored: checks, handlers and logins connect without a proxy");
+            warn!("{name} is ignored by checks, handlers and requests to Kubernetes");
         }
         Self { connector: Arc::new(Mutex::new(connector)) }
     }

@@ -173,3 +173,9 @@ run("mount", "--bind", write("resolv.conf", "nameserver 127.0.0.53\nsearch consu
 joins("provider=srv service=lan domain=service.consul")
 joins("provider=srv service=lan proto=tcp domain=service")
 fails("provider=srv service=other domain=service.consul.", "has no SRV record")
+
+print("a server that advertises an address of IPv6 listens there")
+ports = '-hcl=ports { server = 9300  serf_lan = 9301  serf_wan = 9302 }'
+start("six", BINARY, "agent", "-node=six", "-data-dir=six", "-server", "-bootstrap", "-advertise=::1", "-client=127.0.6.1", ports)
+agent("seven", "::1", "-retry-join=[::1]:9301")
+eventually("its client agent writes", lambda: tribune("kv", "put", "-http-addr=[::1]:8500", "a", "b"))

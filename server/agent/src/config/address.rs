@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use template::TemplateError;
 pub(crate) use template::expand;
+use tribune_io::net::with_ipv6;
 
 use super::check::Checker;
 use super::runtime::{Listen, Ports};
@@ -47,6 +48,11 @@ impl Addresses {
             let message = NOT_ADVERTISED.replace("address", "WAN address");
             checker.report("advertise_addr_wan", message);
         }
+        // As in Go, 0.0.0.0 must include an advertised address of IPv6.
+        let needs_ipv6 = advertise.is_ipv6() || advertise_wan.is_ipv6();
+        let [bind, serf_lan, serf_wan] = [bind, serf_lan, serf_wan].map(|it| {
+            if needs_ipv6 { with_ipv6((it, 0).into(), std::iter::empty()).ip() } else { it }
+        });
         let clients = match ips(checker, "client_addr") {
             clients if clients.is_empty() => vec![Ipv4Addr::LOCALHOST.into()],
             clients => clients,

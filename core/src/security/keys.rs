@@ -107,6 +107,17 @@ impl Keeper {
         now: Instant,
         draw: &mut dyn FnMut() -> ClusterKey,
     ) -> KeyTask {
+        self.next_with(stored, view, now, &mut || Ok(draw()))
+    }
+
+    /// Like [`next`](Self::next), for a key that the operator provides. A rotation waits until that is a new one.
+    pub fn next_with(
+        &mut self,
+        stored: Stored<'_>,
+        view: &View,
+        now: Instant,
+        draw: &mut dyn FnMut() -> Result<ClusterKey, String>,
+    ) -> KeyTask {
         loop {
             match self.work.pop_front() {
                 None => {
@@ -180,7 +191,7 @@ impl Keeper {
         stored: Stored<'_>,
         view: &View,
         now: Instant,
-        draw: &mut dyn FnMut() -> ClusterKey,
+        draw: &mut dyn FnMut() -> Result<ClusterKey, String>,
     ) -> Option<KeyTask> {
         if let Some(former) = self.former.as_mut().filter(|it| it.due <= now) {
             let age = now.since(former.since);
@@ -213,7 +224,17 @@ impl Keeper {
                 self.work.push_back(Work::Adopt { ids, known: stored.keys.0.to_vec(), servers });
             }
             Some(KeyStep::Draw(mut keys)) => {
-                let new = draw();
+                let new = match draw() {
+                    Ok(new) if stored.keys.0.first() != Some(&new) => new,
+                    other => {
+                        let why =
+                            other.err().unwrap_or_else(|| "it has the current one".to_owned());
+                        self.on_failure(&format!(
+                            "the rotation waits for a new key in next_cluster_key_file: {why}"
+                        ));
+                        return None;
+                    }
+                };
                 keys.ids.push((self.id_of)(&new));
                 let both =
                     ClusterKeys(stored.keys.0.iter().take(1).cloned().chain([new]).collect());

@@ -256,6 +256,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("secure", Bool),
     honoured("join_token", Text),
     honoured("cluster_key_file", Text),
+    honoured("next_cluster_key_file", Text),
     reloaded("tls.defaults.ca_file", Text),
     reloaded("tls.defaults.ca_path", Text),
     reloaded("tls.defaults.cert_file", Text),

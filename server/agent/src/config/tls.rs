@@ -28,6 +28,8 @@ pub struct Tls {
     pub join_token: Option<JoinToken>,
     /// The file with the first cluster key of this server.
     pub cluster_key_file: Option<PathBuf>,
+    /// The file with the key for the next rotation.
+    pub next_cluster_key_file: Option<PathBuf>,
     /// Further names and addresses for the certificate of `auto_encrypt`, or for that of a secure server.
     pub auto_encrypt_names: Vec<String>,
 }
@@ -106,6 +108,7 @@ impl Checker<'_> {
             issuance,
             join_token: join_token.flatten(),
             cluster_key_file: settings.some_text("cluster_key_file").map(PathBuf::from),
+            next_cluster_key_file: settings.some_text("next_cluster_key_file").map(PathBuf::from),
             auto_encrypt_names: ["auto_encrypt.dns_san", "auto_encrypt.ip_san"]
                 .map(|it| settings.texts(it))
                 .concat(),

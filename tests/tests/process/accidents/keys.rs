@@ -1,7 +1,7 @@
 //! Agents that have missed a change of keys, or the renewal of their certificates.
 
 use tribune_tests::agent::{Agent, eventually};
-use tribune_tests::datacenter::Datacenter;
+use tribune_tests::datacenter::{Datacenter, Mode};
 
 use super::{ALIVE, FAILED, has_key, has_service, start, status};
 use crate::clocks::fake_clock;
@@ -74,6 +74,27 @@ fn a_new_server_joins_with_the_current_cluster_key_after_rotations() {
     all.wait_for_voters(4);
     assert!(has_key(&all.servers[new]));
     eventually("it has the keys of both pools", || keys(&all.servers[new]) == [&*gossip; 2]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_rotation_waits_for_a_new_key_in_its_file() {
+    let all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument(format!("-hcl=next_cluster_key_file = {:?}", it.dir().join("next.key")));
+    });
+    for reason in ["no such file", "it has the current one"] {
+        all.client.run(&["cluster-key", "rotate"]);
+        let is_warning = |it: &str| it.contains("the rotation waits") && it.contains(reason);
+        eventually("the leader warns", || {
+            all.servers.iter().any(|it| it.log().lines().any(is_warning))
+        });
+        let new = all.client.run(&["keygen"]);
+        all.servers.iter().for_each(|it| std::fs::write(it.dir().join("next.key"), &new).unwrap());
+        let read = |it: &Agent| std::fs::read_to_string(it.data().join("cluster.key")).unwrap();
+        eventually("all have only that key", || {
+            all.servers.iter().all(|it| read(it).trim() == new.trim())
+        });
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use tribune_io::{clock, entropy};
 use tribune_state::trust::{KeyId, LIFETIME};
 
 use super::Credentials;
-use super::store::AUTHORITIES;
+use super::store::{AUTHORITIES, read_keys};
 use crate::agent::Failed;
 use crate::config::Issuance;
 
@@ -143,8 +143,11 @@ impl Credentials {
         let (view, (authorities, version)) = (Arc::clone(&agent.view()), self.stored_keys());
         let stored = Stored { keys: &authorities.keys, ids: &authorities.ids, version };
         let is_slow = keeper.is_resealing();
-        let mut next =
-            || keeper.next(stored, &view, agent.now(), &mut || ClusterKey(entropy::secret()));
+        let mut draw = || match &self.config.tls.next_cluster_key_file {
+            Some(path) => read_keys(path).map(|it| it.0[0].clone()).map_err(|it| it.to_string()),
+            None => Ok(ClusterKey(entropy::secret())),
+        };
+        let mut next = || keeper.next_with(stored, &view, agent.now(), &mut draw);
         if is_slow { block_in_place(next) } else { next() }
     }
 }

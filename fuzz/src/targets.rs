@@ -25,6 +25,7 @@ mod corpus {
     mod join_token;
     mod json;
     mod jwt;
+    mod kubernetes;
     mod query_template;
     mod raft_message;
     mod rpc_frame;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tribune_local::definition::{InvalidMeta, ReservedKeys, validate_meta};
 
+use crate::mapping::Mapping;
 use crate::objects::{Port, Service};
 use crate::rows::{Instance, MARK, Weights};
 
@@ -26,7 +27,7 @@ pub(crate) enum PortChoice<'a> {
 }
 
 impl<'a> Annotations<'a> {
-    pub(crate) fn of(service: &'a Service, is_synced_by_default: bool) -> Self {
+    pub(crate) fn of(service: &'a Service, mapping: &Mapping, is_synced_by_default: bool) -> Self {
         let mut reader = Reader { service, problems: Vec::new() };
         let is_synced = reader.require("sync", is_synced_by_default, |it| {
             tribune_base::text::parse_bool(it).ok_or("must be true or false")
@@ -34,8 +35,11 @@ impl<'a> Annotations<'a> {
         if is_synced == Some(false) {
             return Self { is_synced: false, template: None, problems: Vec::new() };
         }
-        let default = format!("{}-{}", service.metadata.name, service.metadata.namespace);
-        let name = reader.require("name", default, parse_name);
+        let default = mapping.default_name(&service.metadata.full_name());
+        let mut name = reader.require("name", default, parse_name);
+        if name.take_if(|it| it == "consul").is_some() {
+            reader.report("name", "it is required, because consul is the name of the servers");
+        }
         if let Some(name) = name.as_ref().filter(|it| 63 < it.len() || it.contains('.')) {
             reader.problems.push(format!(
                 "DNS cannot resolve {name}: it has a dot, or more than 63 characters"
@@ -53,7 +57,13 @@ impl<'a> Annotations<'a> {
         let passing = reader.prefer("weight", 1_u16, |it| {
             it.parse().ok().filter(|it| *it != 0).ok_or("must be a number from 1 to 65535")
         });
-        let (tags, meta) = (reader.prefer("tags", vec![TAG.to_owned()], parse_tags), reader.meta());
+        let own = reader
+            .prefer("tags", Vec::new(), parse_tags)
+            .into_iter()
+            .filter(|it| *it != mapping.tag);
+        let tags =
+            [mapping.tag.clone()].into_iter().chain(own).filter(|it| !it.is_empty()).collect();
+        let meta = reader.meta();
         let weights = Weights { passing: i64::from(passing), warning: 1 };
         let instance =
             name.map(|name| Instance { name, tags, meta, weights, ..Instance::default() });
@@ -149,13 +159,9 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
 /// Commas separate the tags, unless a backslash precedes them.
 fn parse_tags(text: &str) -> Result<Vec<String>, &'static str> {
     let text = text.replace("\\,", "\0");
-    let tags = text.split(',').map(str::trim).filter(|it| !it.is_empty() && *it != TAG);
-    let tags: Vec<_> = [TAG].into_iter().chain(tags).map(|it| it.replace('\0', ",")).collect();
+    let tags = text.split(',').map(|it| it.trim().replace('\0', ",")).collect();
     if text.len() <= 8 << 10 { Ok(tags) } else { Err("is longer than 8 KiB") }
 }
-
-/// Each instance has this tag.
-const TAG: &str = "k8s";
 
 /// With the keys of the sync, these stay within the 64 keys of an instance.
 const META_MAX: usize = 40;

@@ -183,7 +183,7 @@ impl<T: Object> Feed<T> {
 /// Returns the name and the version. Removes the latter, so that objects with equal content are equal.
 fn identify(object: &mut impl Object) -> (Name, String) {
     let metadata = object.metadata();
-    ((metadata.namespace.clone(), metadata.name.clone()), mem::take(&mut metadata.resource_version))
+    (metadata.full_name(), mem::take(&mut metadata.resource_version))
 }
 
 /// Kubernetes stores objects of up to 1.5 MiB, but hardly any has a tenth of that.

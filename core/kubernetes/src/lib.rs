@@ -12,6 +12,7 @@
 //!
 //! * A [`Mirror`] writes nothing until all its lists are complete. A list that is repeated replaces the previous one
 //!   only with its last page. So an outage of Kubernetes changes nothing.
+//! * Each request goes to the cluster that owns the node, although a kubeconfig can change at any time.
 //! * Each transaction checks that a session holds the lock of the node. The shell creates a mirror after it has got
 //!   that lock, so the mirror's lists are newer than all that an earlier holder has written.
 //! * After a transaction with an unknown outcome, the shell starts again with a new session. So that transaction cannot
@@ -22,12 +23,15 @@
 
 mod annotations;
 mod feed;
+mod mapping;
 mod mirror;
 mod objects;
+mod queue;
 mod rows;
 mod source;
 mod wanted;
 
 pub use feed::{Kind, Request};
+pub use mapping::{Mapping, NodePortAddress};
 pub use mirror::{Lock, LockLost, Mirror, Step};
 pub use source::{Selection, Source};

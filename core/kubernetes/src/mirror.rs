@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use tribune_base::time::{Duration, Instant};
 
+use crate::mapping::Mapping;
 use crate::objects::Name;
+use crate::queue::{Queue, Turn};
 use crate::rows::{self, Change, MARK, Row};
 use crate::source::{Selection, Source};
 use crate::wanted::Wanted;
@@ -23,6 +25,13 @@ pub struct Mirror {
     resumes_at: Instant,
     /// The changes of the transaction in progress, each with its Service and the position of its last operation.
     sent: Vec<(Name, Change, usize)>,
+    queue: Queue,
+    /// The turns in that transaction.
+    served: Vec<Turn>,
+    /// The next turn of the Service that has not fit into it.
+    unfinished: Option<Turn>,
+    /// The Services that have each name by default.
+    namesakes: BTreeMap<String, BTreeSet<Name>>,
     refusals: BTreeMap<Name, Refusal>,
     problems: BTreeMap<Name, Vec<String>>,
 }
@@ -62,6 +71,7 @@ struct Refusal {
     retry_at: Option<Instant>,
     /// Whether changes of health and removals also wait for that.
     is_blocked: bool,
+    /// Whether they have ever had to, so that the text does not change with each attempt.
     was_blocked: bool,
 }
 
@@ -75,9 +85,25 @@ impl Mirror {
             read_at: Instant::START,
             resumes_at: Instant::START,
             sent: Vec::new(),
+            queue: Queue::default(),
+            served: Vec::new(),
+            unfinished: None,
+            namesakes: BTreeMap::new(),
             refusals: BTreeMap::new(),
             problems: BTreeMap::new(),
         }
+    }
+
+    /// Like [`new`](Self::new), for the cluster with this id.
+    pub fn of_cluster(lock: Lock, cluster: String, selection: Selection, mapping: Mapping) -> Self {
+        let mut this = Self::new(lock, selection);
+        (this.source.cluster, this.source.mapping) = (cluster, mapping);
+        this
+    }
+
+    /// Whether a change has waited for several seconds to be written.
+    pub fn is_behind(&self, now: Instant) -> bool {
+        self.queue.iter().chain(&self.served).any(|it| it.since + LAG_MAX < now)
     }
 
     /// Returns the next step.
@@ -85,6 +111,7 @@ impl Mirror {
         if !self.source.is_complete() {
             return Step::Wait(Instant::NEVER);
         }
+        self.enqueue_changed(now);
         if now < self.resumes_at {
             return Step::Wait(self.resumes_at);
         }
@@ -96,12 +123,24 @@ impl Mirror {
         for (name, refusal) in &mut self.refusals {
             if refusal.retry_at.take_if(|at| *at <= now).is_some() {
                 refusal.is_blocked = false;
-                self.source.changed.insert(name.clone());
+                self.queue.add(name.clone(), now);
             }
         }
         let retries = self.refusals.values().filter_map(|it| it.retry_at);
         let wake_at = retries.fold(self.read_at, Instant::min);
-        self.next_transaction().map_or(Step::Wait(wake_at), Step::Write)
+        loop {
+            if let Some(body) = self.next_transaction() {
+                return Step::Write(body);
+            }
+            if self.source.changed.is_empty() {
+                return Step::Wait(wake_at);
+            }
+            self.enqueue_changed(now);
+        }
+    }
+
+    fn enqueue_changed(&mut self, now: Instant) {
+        std::mem::take(&mut self.source.changed).into_iter().for_each(|it| self.queue.add(it, now));
     }
 
     /// Takes the answers of `/v1/catalog/node-services/NODE` and `/v1/health/node/NODE`.
@@ -130,7 +169,17 @@ impl Mirror {
     /// The session has lost the lock, or the outcome is unknown.
     pub fn on_response(&mut self, now: Instant, status: u16, body: &[u8]) -> Result<(), LockLost> {
         let sent = std::mem::take(&mut self.sent);
-        self.source.changed.extend(sent.iter().map(|it| it.0.clone()));
+        // The Services that have changed meanwhile come before those that have just had their turn.
+        let served = std::mem::take(&mut self.served);
+        served.iter().for_each(|it| _ = self.source.changed.remove(&it.name));
+        self.enqueue_changed(now);
+        let unfinished = self.unfinished.take();
+        if status == 200 {
+            unfinished.into_iter().for_each(|it| self.queue.push_back(it));
+            served.into_iter().for_each(|it| self.queue.add(it.name, now));
+        } else {
+            served.into_iter().rev().for_each(|it| self.queue.push_front(it));
+        }
         let text = String::from_utf8_lossy(body);
         let mut refused = BTreeMap::new();
         let answer = serde_json::from_slice::<Value>(body).unwrap_or_default();
@@ -176,32 +225,45 @@ impl Mirror {
         let Lock { key, session, .. } = &self.lock;
         let fence = json!({ "KV": { "Verb": "check-session", "Key": key, "Session": session } });
         let (mut body, mut count) = (format!("[{fence}"), 1);
-        'full: while let Some(name) = self.source.changed.first().cloned() {
-            let is_alone = self.refusals.contains_key(&name);
+        while let Some(turn) = self.queue.pop() {
+            let (name, count_before) = (&turn.name, count);
+            let is_alone = self.refusals.contains_key(name);
             if is_alone && !self.sent.is_empty() {
+                self.queue.push_front(turn);
                 break;
             }
-            for change in self.changes(&name) {
-                for operation in change.operations(&self.lock.node) {
+            if turn.after.is_some() {
+                // The instances before that position may have changed again.
+                self.source.changed.insert(name.clone());
+            }
+            let changes = self.changes(name).into_iter();
+            for change in changes.skip_while(|it| Some(it.position()) <= turn.after) {
+                for operation in change.operations(&self.lock.node, self.rows.get(change.id())) {
                     body += &format!(",{operation}");
                     count += 1;
                 }
+                let is_full = OPERATIONS_MAX <= count || BODY_LEN_MAX <= body.len();
+                self.unfinished =
+                    is_full.then(|| Turn { after: Some(change.position()), ..turn.clone() });
                 self.sent.push((name.clone(), change, count - 1));
-                if OPERATIONS_MAX <= count || BODY_LEN_MAX <= body.len() {
-                    break 'full;
+                if is_full {
+                    break;
                 }
             }
-            self.source.changed.remove(&name);
-            if is_alone && !self.sent.is_empty() {
-                break;
+            if count != count_before {
+                self.served.push(turn);
+                if is_alone || self.unfinished.is_some() {
+                    break;
+                }
             }
         }
         (!self.sent.is_empty()).then(|| body + "]")
     }
 
-    /// The changes that a Service needs. Removals come last, so that the service is not empty in between.
+    /// The changes that a Service needs, in the order of their positions.
     fn changes(&mut self, name: &Name) -> Vec<Change> {
-        let Wanted { targets, mut problems } = self.source.wanted(name);
+        let Wanted { targets, mut problems, has_default_name } = self.source.wanted(name);
+        problems.extend(self.claim_default_name(name, has_default_name));
         let refusal = self.refusals.get(name);
         let (may_put, is_blocked) =
             refusal.map_or((true, false), |it| (it.retry_at.is_none(), it.is_blocked));
@@ -209,8 +271,7 @@ impl Mirror {
         let own = self.rows.range(prefix.clone()..).take_while(|it| it.0.starts_with(&prefix));
         let ended =
             own.filter(|it| it.1.instance.meta.contains_key(MARK) && !targets.contains_key(it.0));
-        let removals: Vec<_> =
-            ended.map(|(id, row)| Change::Remove(id.clone(), row.index)).collect();
+        let removals: Vec<_> = ended.map(|it| Change::Remove(it.0.clone())).collect();
         let mut changes = Vec::new();
         for (id, target) in targets {
             match (self.rows.get(&id), target.instance.filter(|_| may_put)) {
@@ -218,10 +279,10 @@ impl Mirror {
                     problems.push(format!("the instance {id} was registered by another program"));
                 }
                 (row, Some(new)) if row.is_none_or(|it| it.instance != new) => {
-                    changes.push(Change::Put(new, row.map_or(0, |it| it.index), target.is_passing));
+                    changes.push(Change::Put(new, target.health));
                 }
-                (Some(row), _) if row.is_passing != Some(target.is_passing) => {
-                    changes.push(Change::Health(id, target.is_passing));
+                (Some(row), _) if row.health != Some(target.health) => {
+                    changes.push(Change::Health(id, target.health));
                 }
                 (Some(_) | None, _) => {}
             }
@@ -238,21 +299,39 @@ impl Mirror {
         if is_blocked { Vec::new() } else { changes }
     }
 
+    /// Records whether a Service has its default name. Returns a problem if another one has the same by chance.
+    fn claim_default_name(&mut self, service: &Name, has_it: bool) -> Option<String> {
+        let name = self.source.mapping.default_name(service);
+        let all = self.namesakes.entry(name.clone()).or_default();
+        let is_changed = if has_it { all.insert(service.clone()) } else { all.remove(service) };
+        if is_changed {
+            self.source.changed.extend(all.iter().filter(|it| *it != service).cloned());
+        }
+        if all.is_empty() {
+            self.namesakes.remove(&name);
+            return None;
+        }
+        let (namespace, other) = all.iter().find(|it| has_it && *it != service)?;
+        Some(format!(
+            "{namespace}/{other} has the name {name} too, so clients get the instances of both. Set service-name"
+        ))
+    }
+
     fn apply(&mut self, sent: Vec<(Name, Change, usize)>, answer: &Value) {
         let results = answer["Results"].as_array().into_iter().flatten().map(|it| &it["Service"]);
         let indexes: BTreeMap<_, _> =
             results.filter_map(|it| it["ID"].as_str().zip(it["ModifyIndex"].as_u64())).collect();
         for (_, change, _) in sent {
             match change {
-                Change::Put(instance, _, is_passing) => {
+                Change::Put(instance, health) => {
                     let index = indexes.get(instance.id.as_str()).copied().unwrap_or_default();
-                    let row = Row { instance, index, is_passing: Some(is_passing) };
+                    let row = Row { instance, index, health: Some(health) };
                     self.rows.insert(row.instance.id.clone(), row);
                 }
-                Change::Health(id, is_passing) => {
-                    self.rows.entry(id).and_modify(|it| it.is_passing = Some(is_passing));
+                Change::Health(id, health) => {
+                    self.rows.entry(id).and_modify(|it| it.health = Some(health));
                 }
-                Change::Remove(id, _) => _ = self.rows.remove(&id),
+                Change::Remove(id) => _ = self.rows.remove(&id),
             }
         }
     }
@@ -278,6 +357,8 @@ impl Mirror {
 
 /// How often the catalog is read, to undo the changes of other programs.
 const READ_INTERVAL: Duration = Duration::from_mins(1);
+
+const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Shorter than the second for which a rate limit saves unused requests.
 const LIMIT_PAUSE: Duration = Duration::from_millis(400);

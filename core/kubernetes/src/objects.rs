@@ -7,6 +7,8 @@ use serde::{Deserialize, Deserializer};
 use tribune_base::json::null_is_empty;
 
 use crate::annotations::PREFIX;
+use crate::mapping::NodePortAddress;
+use crate::rows::Health;
 
 /// The namespace and the name of an object.
 pub(crate) type Name = (String, String);
@@ -135,6 +137,12 @@ struct NodeAddress {
     address: String,
 }
 
+impl Metadata {
+    pub(crate) fn full_name(&self) -> Name {
+        (self.namespace.clone(), self.name.clone())
+    }
+}
+
 impl Slice {
     /// The Service that has these endpoints.
     pub(crate) fn service(&self) -> Option<Name> {
@@ -144,15 +152,21 @@ impl Slice {
 
 impl Conditions {
     /// `ready` alone would not do: with `publishNotReadyAddresses`, it is also true for pods that start or stop.
-    pub(crate) fn is_passing(&self) -> bool {
-        self.serving.or(self.ready).unwrap_or(true) && self.terminating != Some(true)
+    pub(crate) fn health(&self) -> Health {
+        match (self.terminating, self.serving.or(self.ready)) {
+            (Some(true), _) => Health::Stopping,
+            (_, Some(false)) => Health::Failing,
+            _ => Health::Passing,
+        }
     }
 }
 
 impl Node {
-    pub(crate) fn address(&self) -> Option<&str> {
+    pub(crate) fn address(&self, choice: NodePortAddress) -> Option<&str> {
         let first = |kind| self.status.addresses.iter().find(|it| it.kind == kind);
-        first("ExternalIP").or_else(|| first("InternalIP")).map(|it| it.address.as_str())
+        let external = first("ExternalIP").filter(|_| choice != NodePortAddress::InternalOnly);
+        let internal = first("InternalIP").filter(|_| choice != NodePortAddress::ExternalOnly);
+        external.or(internal).map(|it| it.address.as_str())
     }
 }
 

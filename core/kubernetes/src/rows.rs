@@ -43,41 +43,73 @@ pub(crate) struct Row {
     pub(crate) index: u64,
     /// `None`: it lacks its check, or that has a status which the sync never writes.
     #[serde(skip)]
-    pub(crate) is_passing: Option<bool>,
+    pub(crate) health: Option<Health>,
 }
 
-/// A change of one instance. Each number is the index that the instance must have, or zero for none.
+/// An instance that stands for several pods has the greatest of their values.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Health {
+    /// The instance is in maintenance, so that a scale-down is no mass failure.
+    Stopping,
+    Failing,
+    Passing,
+}
+
+/// A change of one instance.
 #[derive(Debug)]
 pub(crate) enum Change {
-    Put(Instance, u64, bool),
-    Health(String, bool),
-    Remove(String, u64),
+    Put(Instance, Health),
+    Health(String, Health),
+    Remove(String),
 }
 
 impl Change {
-    pub(crate) fn operations(&self, node: &str) -> Vec<Value> {
-        let service = |verb, mut row: Value, index| {
-            row["ModifyIndex"] = json!(index);
+    pub(crate) fn id(&self) -> &str {
+        let (Self::Put(Instance { id, .. }, _) | Self::Health(id, _) | Self::Remove(id)) = self;
+        id
+    }
+
+    /// Its place among the changes of a Service. Removals come last, so that the service is not empty in between.
+    pub(crate) fn position(&self) -> (bool, String) {
+        (matches!(self, Self::Remove(_)), self.id().to_owned())
+    }
+
+    /// `old` is the row that the catalog must have.
+    pub(crate) fn operations(&self, node: &str, old: Option<&Row>) -> Vec<Value> {
+        let id = self.id();
+        let service = |verb, mut row: Value| {
+            row["ModifyIndex"] = json!(old.map_or(0, |it| it.index));
             json!({ "Service": { "Verb": verb, "Node": node, "Service": row } })
         };
-        let check = |id: &str, is_passing| {
-            let (status, output) = if is_passing {
-                ("passing", "Ready")
-            } else {
-                ("critical", "Not ready, or terminating")
-            };
-            json!({ "Check": { "Verb": "set", "Check": {
-                "Node": node, "CheckID": format!("{CHECK_PREFIX}{id}"), "ServiceID": id,
-                "Name": "Readiness in Kubernetes", "Status": status, "Output": output,
-            } } })
+        let check = |verb, prefix, mut row: Value| {
+            (row["Node"], row["ServiceID"]) = (json!(node), json!(id));
+            row["CheckID"] = json!(format!("{prefix}{id}"));
+            json!({ "Check": { "Verb": verb, "Check": row } })
         };
-        match self {
-            Self::Put(it, index, is_passing) => {
-                vec![service("cas", json!(it), index), check(&it.id, *is_passing)]
+        let (mut operations, health) = match self {
+            Self::Put(it, health) => (vec![service("cas", json!(it))], *health),
+            Self::Health(_, health) => (Vec::new(), *health),
+            Self::Remove(_) => return vec![service("delete-cas", json!({ "ID": id }))],
+        };
+        if health == Health::Stopping {
+            let row = json!({ "Name": "Service Maintenance Mode", "Status": "critical", "Notes": STOPPING });
+            operations.push(check("set", MAINTENANCE_PREFIX, row));
+            // A check that turns critical counts towards a mass failure, even during maintenance.
+            if old.is_some() {
+                return operations;
             }
-            Self::Health(id, is_passing) => vec![check(id, *is_passing)],
-            Self::Remove(id, index) => vec![service("delete-cas", json!({ "ID": id }), index)],
         }
+        let (status, output) = match health {
+            Health::Passing => ("passing", "Ready"),
+            Health::Failing => ("critical", "Not ready"),
+            Health::Stopping => ("critical", "Terminating"),
+        };
+        let row = json!({ "Name": "Readiness in Kubernetes", "Status": status, "Output": output });
+        operations.push(check("set", CHECK_PREFIX, row));
+        if health != Health::Stopping && old.is_some_and(|it| it.health == Some(Health::Stopping)) {
+            operations.push(check("delete", MAINTENANCE_PREFIX, json!({})));
+        }
+        operations
     }
 }
 
@@ -94,12 +126,20 @@ pub(crate) fn parse(services: &[u8], checks: &[u8]) -> serde_json::Result<BTreeM
         id: String,
         #[serde(rename = "Status")]
         status: String,
+        #[serde(default, rename = "Notes")]
+        notes: String,
     }
     let all = serde_json::from_slice::<Option<Services>>(services)?.unwrap_or_default().all;
     let mut rows: BTreeMap<_, _> = all.into_iter().map(|it| (it.instance.id.clone(), it)).collect();
-    for Check { id, status } in serde_json::from_slice::<Vec<Check>>(checks)? {
-        if let Some(row) = id.strip_prefix(CHECK_PREFIX).and_then(|it| rows.get_mut(it)) {
-            row.is_passing = (status != "warning").then(|| status == "passing");
+    for Check { id, status, notes } in serde_json::from_slice::<Vec<Check>>(checks)? {
+        let (prefix, health) = match (&*notes, &*status) {
+            (STOPPING, _) => (MAINTENANCE_PREFIX, Health::Stopping),
+            (_, "critical") => (CHECK_PREFIX, Health::Failing),
+            (_, "passing") => (CHECK_PREFIX, Health::Passing),
+            _ => continue,
+        };
+        if let Some(row) = id.strip_prefix(prefix).and_then(|it| rows.get_mut(it)) {
+            row.health = row.health.into_iter().chain([health]).min();
         }
     }
     Ok(rows)
@@ -117,3 +157,7 @@ pub(crate) fn service_of(id: &str) -> Option<Name> {
 }
 
 const CHECK_PREFIX: &str = "kubernetes:";
+const MAINTENANCE_PREFIX: &str = "_service_maintenance:";
+
+/// This reason tells the sync's maintenance from that of an operator.
+const STOPPING: &str = "Kubernetes is stopping its pods";

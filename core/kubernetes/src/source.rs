@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_base::backoff::Backoff;
+use tribune_base::time::{Duration, Instant};
+
 use crate::feed::{Feed, Kind, Request};
+use crate::mapping::Mapping;
 use crate::objects::{Name, Node, Service, Slice};
 use crate::wanted::Wanted;
 
@@ -21,6 +25,11 @@ pub struct Selection {
 #[derive(Debug, Default)]
 pub struct Source {
     selection: Selection,
+    pub(crate) mapping: Mapping,
+    /// The id of the cluster that owns the node.
+    pub(crate) cluster: String,
+    /// One for each [`Kind`].
+    attempts: [Attempts; Kind::ALL.len()],
     services: Feed<Service>,
     slices: Feed<Slice>,
     nodes: Feed<Node>,
@@ -28,6 +37,18 @@ pub struct Source {
     slices_of: BTreeMap<Name, BTreeSet<Name>>,
     /// The Services whose rows may be outdated.
     pub(crate) changed: BTreeSet<Name>,
+}
+
+/// How the requests for one kind have fared.
+#[derive(Debug, Default)]
+struct Attempts {
+    listed_at: Option<Instant>,
+    /// When the request in progress has begun, if it is a watch.
+    watching_since: Option<Instant>,
+    /// The number of failures since the last watch that has run to its end.
+    failures: u32,
+    /// The last failure, until a watch is open again.
+    error: Option<String>,
 }
 
 /// Evaluates an expression with the feed of a kind.
@@ -49,6 +70,69 @@ impl Source {
     /// Returns the next request for a kind. Bytes of the previous one must not follow.
     pub fn begin(&mut self, kind: Kind) -> Request {
         with_feed!(self, kind, |feed| feed.begin())
+    }
+
+    /// Like [`begin`](Self::begin), for the API server whose cluster has just reported this id. Even a watch needs that
+    /// check, because its version may exist in another cluster too.
+    ///
+    /// # Errors
+    ///
+    /// It is another cluster. Call [`on_failure`](Self::on_failure).
+    pub fn begin_at(&mut self, now: Instant, kind: Kind, cluster: &str) -> Result<Request, String> {
+        if cluster != self.cluster {
+            return Err(format!(
+                "the API server belongs to another cluster: kube-system has the uid {cluster:.64}, not {}",
+                self.cluster
+            ));
+        }
+        if self.attempts[kind as usize].listed_at.is_some_and(|it| it + LIST_INTERVAL <= now) {
+            with_feed!(self, kind, |feed| feed.list_again());
+        }
+        let (request, attempts) = (self.begin(kind), &mut self.attempts[kind as usize]);
+        attempts.watching_since = request.is_watch.then_some(now);
+        if !request.is_watch {
+            attempts.listed_at = Some(now);
+        }
+        Ok(request)
+    }
+
+    /// The response has the status 200.
+    pub fn on_open(&mut self, kind: Kind) {
+        let attempts = &mut self.attempts[kind as usize];
+        if attempts.watching_since.is_some() {
+            attempts.error = None;
+        }
+    }
+
+    /// The request has ended without an error. Returns the pause before the next one.
+    pub fn on_success(&mut self, now: Instant, kind: Kind) -> Duration {
+        let attempts = &mut self.attempts[kind as usize];
+        match attempts.watching_since {
+            // An API server ends its watches when it stops.
+            Some(it) if now.since(it).as_secs() < Request::WATCH_SECONDS - 1 => {
+                return self.on_failure(
+                    kind,
+                    None,
+                    "Kubernetes: a watch has ended early".to_owned(),
+                );
+            }
+            Some(_) => attempts.failures = 0,
+            None => {}
+        }
+        Duration::ZERO
+    }
+
+    /// The request has failed, perhaps with a status. Returns the pause before the next one.
+    pub fn on_failure(&mut self, kind: Kind, status: Option<u16>, text: String) -> Duration {
+        self.on_refusal(kind, status.unwrap_or_default());
+        let attempts = &mut self.attempts[kind as usize];
+        (attempts.error, attempts.failures) = (Some(text), attempts.failures.saturating_add(1));
+        BACKOFF.pause(attempts.failures)
+    }
+
+    /// Why changes in Kubernetes may be unknown.
+    pub fn error(&self) -> Option<&str> {
+        self.attempts.iter().find_map(|it| it.error.as_deref())
     }
 
     /// Takes a part of the body of a response with the status 200.
@@ -75,8 +159,9 @@ impl Source {
 
     /// A response has another status than 200.
     pub fn on_refusal(&mut self, kind: Kind, status: u16) {
-        // The version has expired, or is too new for a server whose data was restored.
-        if matches!(status, 400 | 410 | 504) {
+        // After an outage, the server may have older data, and a watch from a future version is silent. A server that
+        // only throttles must get no further lists.
+        if status != 429 {
             with_feed!(self, kind, |feed| feed.list_again());
         }
     }
@@ -104,8 +189,8 @@ impl Source {
         let Some(service) = service else { return Wanted::default() };
         let slices = self.slices_of.get(name).into_iter().flatten();
         let slices: Vec<_> = slices.filter_map(|it| self.slices.get(it)).collect();
-        let address_of = |node: &str| self.nodes.get(&(String::new(), node.to_owned()))?.address();
-        Wanted::of(service, &slices, address_of, !needs_annotation)
+        let node_named = |it: &str| self.nodes.get(&(String::new(), it.to_owned()));
+        Wanted::of(service, &slices, node_named, &self.mapping, !needs_annotation)
     }
 
     fn collect_changes(&mut self) {
@@ -131,3 +216,8 @@ impl Source {
         }
     }
 }
+
+/// A list repairs what the watches have missed without a sign.
+const LIST_INTERVAL: Duration = Duration::from_mins(5);
+
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(500), max: Duration::from_secs(8) };

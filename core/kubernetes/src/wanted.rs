@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use crate::annotations::{Annotations, PortChoice};
-use crate::objects::{Endpoint, Port, Service, Slice};
-use crate::rows::{Instance, id_prefix};
+use crate::mapping::{Mapping, NodePortAddress};
+use crate::objects::{Endpoint, Node, Port, Service, Slice};
+use crate::rows::{Health, Instance, id_prefix};
 
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     /// By the id of the instance.
     pub(crate) targets: BTreeMap<String, Target>,
     pub(crate) problems: Vec<String>,
+    /// Whether the Service is copied, and no annotation names it.
+    pub(crate) has_default_name: bool,
 }
 
 /// A pod, a node or a load balancer.
@@ -18,24 +21,26 @@ pub(crate) struct Wanted {
 pub(crate) struct Target {
     /// `None`: it is not known for now. If the catalog has the instance, it stays, and only its health changes.
     pub(crate) instance: Option<Instance>,
-    pub(crate) is_passing: bool,
+    pub(crate) health: Health,
 }
 
 impl Wanted {
     pub(crate) fn of<'a>(
         service: &Service,
         slices: &[&Slice],
-        address_of: impl Fn(&str) -> Option<&'a str>,
+        node_named: impl Fn(&str) -> Option<&'a Node>,
+        mapping: &Mapping,
         is_synced_by_default: bool,
     ) -> Self {
         let Annotations { is_synced, template, problems } =
-            Annotations::of(service, is_synced_by_default);
+            Annotations::of(service, mapping, is_synced_by_default);
         let Service { metadata, spec, status } = service;
         if !is_synced || spec.kind == "ExternalName" {
             return Self::default();
         }
-        let mut this = Self { targets: BTreeMap::new(), problems };
-        let prefix = id_prefix(&(metadata.namespace.clone(), metadata.name.clone()));
+        let has_default_name = !metadata.annotations.contains_key("name");
+        let mut this = Self { targets: BTreeMap::new(), problems, has_default_name };
+        let prefix = id_prefix(&metadata.full_name());
         let at = |address: &str, number: &dyn Fn(&Port) -> Option<u16>| {
             let (template, choice) = template.as_ref()?;
             let port = match *choice {
@@ -46,13 +51,16 @@ impl Wanted {
         };
         let endpoints =
             || slices.iter().flat_map(|slice| slice.endpoints.iter().map(move |it| (slice, it)));
-        if spec.kind == "LoadBalancer" || !spec.external_ips.is_empty() {
-            let is_passing = endpoints().any(|it| it.1.conditions.is_passing());
+        if spec.kind == "LoadBalancer" && !mapping.bypasses_load_balancers
+            || !spec.external_ips.is_empty()
+        {
+            let health =
+                endpoints().map(|it| it.1.conditions.health()).max().unwrap_or(Health::Stopping);
             let ingress =
                 status.load_balancer.ingress.iter().filter(|_| spec.external_ips.is_empty());
             let ingress = ingress.filter_map(|it| it.ip.as_ref().or(it.hostname.as_ref()));
             for address in spec.external_ips.iter().chain(ingress) {
-                this.add((&prefix, address), at(address, &|it| it.port), is_passing);
+                this.add((&prefix, address), at(address, &|it| it.port), health);
             }
             if this.targets.is_empty() {
                 this.report("its load balancer has no address yet");
@@ -60,19 +68,25 @@ impl Wanted {
             return this;
         }
         for (slice, endpoint) in endpoints() {
-            let is_passing = endpoint.conditions.is_passing();
+            let health = endpoint.conditions.health();
             if spec.kind == "NodePort" {
                 let Some(node) = &endpoint.node_name else {
                     this.report("an endpoint names no node, so it has no instance");
                     continue;
                 };
-                let instance = address_of(node).and_then(|it| at(it, &|it| it.node_port));
-                this.add((&prefix, node), instance, is_passing);
+                let [any, chosen] = [NodePortAddress::ExternalFirst, mapping.node_port_address]
+                    .map(|it| node_named(node)?.address(it));
+                if any.is_some() && chosen.is_none() {
+                    this.report("a node has no address of the chosen type, so it has no instance");
+                    continue;
+                }
+                let instance = chosen.and_then(|it| at(it, &|it| it.node_port));
+                this.add((&prefix, node), instance, health);
             } else if let Some(address) = endpoint.addresses.first() {
                 // After a port is renamed, the slices have its old name for a moment.
                 let number = |port: &Port| slice.ports.iter().find(|it| it.name == port.name)?.port;
                 let instance = at(address, &number).map(|it| of_endpoint(it, endpoint));
-                this.add((&prefix, address), instance, is_passing);
+                this.add((&prefix, address), instance, health);
             }
         }
         if template.is_some() && this.targets.values().any(|it| it.instance.is_none()) {
@@ -90,10 +104,9 @@ impl Wanted {
     }
 
     /// Several endpoints can have one target: pods on one node, or a pod that moves between slices.
-    fn add(&mut self, (prefix, name): (&str, &str), instance: Option<Instance>, is_passing: bool) {
+    fn add(&mut self, (prefix, name): (&str, &str), instance: Option<Instance>, health: Health) {
         let id = format!("{prefix}{}", name.to_lowercase());
-        let new =
-            Target { instance: instance.map(|it| Instance { id: id.clone(), ..it }), is_passing };
+        let new = Target { instance: instance.map(|it| Instance { id: id.clone(), ..it }), health };
         let port = |it: &Target| it.instance.as_ref().map(|it| it.port);
         if self.targets.get(&id).and_then(port).zip(port(&new)).is_some_and(|(old, new)| old != new)
         {
@@ -101,7 +114,7 @@ impl Wanted {
                 "an address has several ports in different slices, and gets only one instance",
             );
         }
-        let rank = |it: &Target| (it.is_passing, it.instance.is_some());
+        let rank = |it: &Target| (it.health, it.instance.is_some());
         if self.targets.get(&id).is_none_or(|old| rank(old) < rank(&new)) {
             self.targets.insert(id, new);
         }

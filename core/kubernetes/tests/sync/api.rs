@@ -34,6 +34,16 @@ impl Api {
         self.oldest = self.history.len();
     }
 
+    pub(crate) const fn version(&self) -> usize {
+        self.history.len()
+    }
+
+    /// Returns to an earlier version. Like a real server, it stays silent for a watch from a later one.
+    pub(crate) fn restore(&mut self, version: usize) {
+        self.history.truncate(version);
+        self.oldest = self.oldest.min(version);
+    }
+
     /// Returns the response, or its status. A page has at most `page_len` objects.
     pub(crate) fn open(
         &self,
@@ -51,7 +61,7 @@ impl Api {
             let (version, skipped) = it.split_once(' ').unwrap();
             (version.parse().unwrap(), skipped.parse().unwrap())
         });
-        if version < self.oldest {
+        if !(self.oldest..=self.version()).contains(&version) {
             return Err(410);
         }
         let changes = self.history[..version].iter().filter(|it| it.0 == kind);
@@ -91,7 +101,7 @@ impl Api {
             object["metadata"]["resourceVersion"] = json!(format!("{version}"));
             send(event, object);
         }
-        stream.version = Some(self.history.len());
+        stream.version = Some(sent.max(self.history.len()));
         true
     }
 }

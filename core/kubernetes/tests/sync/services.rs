@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use tribune_base::time::{Duration, Instant};
 use tribune_kubernetes::Kind::{self, EndpointSlices, Nodes, Services};
-use tribune_kubernetes::{Mirror, Selection, Step};
+use tribune_kubernetes::{Mapping, Mirror, NodePortAddress, Selection, Step};
 
 use crate::api::{Api, service, slice};
-use crate::catalog::Catalog;
+use crate::catalog::{CLUSTER, Catalog};
 
 struct Setup {
     api: Api,
@@ -18,14 +18,23 @@ struct Setup {
 impl Setup {
     /// The Service `web` has a pod that is ready, and one that is not.
     fn new(selection: Selection) -> Self {
+        Self::with(selection, Mapping::default())
+    }
+
+    fn with(selection: Selection, mapping: Mapping) -> Self {
         let (mut api, mut catalog) = (Api::default(), Catalog::default());
         api.put(EndpointSlices, slice("web", "web-a", [(1, true), (2, false)]));
-        Self { api, mirror: catalog.new_mirror(selection), catalog, now: Instant::START }
+        Self { api, mirror: catalog.new_mirror(selection, mapping), catalog, now: Instant::START }
     }
 
     /// Returns the lines of the catalog once the mirror has followed a change.
     fn put(&mut self, kind: Kind, object: Value) -> Vec<String> {
         self.api.put(kind, object);
+        self.receive();
+        self.settle()
+    }
+
+    fn receive(&mut self) {
         for kind in Kind::ALL {
             let source = &mut self.mirror.source;
             let mut stream = self.api.open(kind, &source.begin(kind), 10_000).unwrap();
@@ -33,7 +42,6 @@ impl Setup {
             source.on_bytes(kind, stream.unread.make_contiguous()).unwrap();
             source.on_end(kind).unwrap();
         }
-        self.settle()
     }
 
     fn settle(&mut self) -> Vec<String> {
@@ -226,7 +234,7 @@ fn many_pods_fill_several_transactions_and_then_cause_none() {
 
 #[test]
 fn a_document_that_is_no_list_does_not_count_as_an_empty_one() {
-    let mut mirror = Catalog::default().new_mirror(Selection::default());
+    let mut mirror = Catalog::default().new_mirror(Selection::default(), Mapping::default());
     for text in [
         "",
         "{}",
@@ -250,4 +258,98 @@ fn a_restore_during_a_read_causes_another_one() {
     setup.catalog.read_into(&mut setup.mirror);
     setup.catalog.rows.clear();
     assert_eq!(setup.settle(), PODS);
+}
+
+#[test]
+fn the_mapping_decides_names_tags_and_addresses() {
+    let node = |name: &str, kinds: &[&str]| {
+        let addresses = Vec::from_iter(kinds.iter().map(|it| json!({ "type": it, "address": it })));
+        json!({ "metadata": { "name": name }, "status": { "addresses": addresses } })
+    };
+    for (kind, node_port_address, lines) in [
+        ("NodePort", NodePortAddress::ExternalOnly, "web ExternalIP:30080 passing"),
+        (
+            "NodePort",
+            NodePortAddress::InternalOnly,
+            "web InternalIP:30080 critical, web InternalIP:30080 passing",
+        ),
+        (
+            "LoadBalancer",
+            NodePortAddress::ExternalFirst,
+            "web 10.0.0.1:8080 passing, web 10.0.0.2:8080 critical",
+        ),
+    ] {
+        let mapping = Mapping {
+            adds_namespace: false,
+            tag: "pod".into(),
+            node_port_address,
+            bypasses_load_balancers: true,
+        };
+        let (mut setup, mut web) =
+            (Setup::with(Selection::default(), mapping), service("web", &[("tags", "a")]));
+        web["spec"]["type"] = json!(kind);
+        setup.put(Nodes, node("n0", &["InternalIP"]));
+        setup.put(Nodes, node("n1", &["InternalIP", "ExternalIP"]));
+        setup.put(EndpointSlices, slice("consul", "consul-a", [(9, true)]));
+        setup.put(Services, service("consul", &[]));
+        assert_eq!(setup.put(Services, web).join(", "), lines);
+        assert!(setup.catalog.rows.values().all(|it| it.0["Tags"] == json!(["pod", "a"])));
+    }
+}
+
+#[test]
+fn services_that_get_the_same_name_by_chance_are_named() {
+    let (mut setup, mut other) = (Setup::new(Selection::default()), service("a", &[]));
+    other["metadata"]["namespace"] = json!("b-shop");
+    setup.put(Services, service("a-b", &[]));
+    setup.put(Services, other);
+    let [first, second] = &setup.problems()[..] else { panic!("{:?}", setup.problems()) };
+    assert!(first.starts_with("b-shop/a: shop/a-b has the name a-b-shop too"), "{first}");
+    assert!(second.starts_with("shop/a-b: b-shop/a has"), "{second}");
+    setup.put(Services, service("a-b", &[("name", "a-b-shop")]));
+    assert_eq!(setup.problems(), [""; 0]);
+}
+
+#[test]
+fn a_busy_service_holds_up_neither_another_one_nor_its_own_last_pods() {
+    let mut setup = Setup::new(Selection::default());
+    setup.api.put(Services, service("busy", &[]));
+    setup.api.put(EndpointSlices, slice("busy", "busy-b", [(999, true)]));
+    setup.put(Services, service("web", &[]));
+    setup.api.delete(EndpointSlices, "shop", "busy-b");
+    setup.api.delete(EndpointSlices, "shop", "web-a");
+    let mut counts = Vec::new();
+    for round in 0..4 {
+        // Each change concerns all instances, and they need three transactions.
+        setup.api.put(EndpointSlices, slice("busy", "busy-a", (100..250).map(|it| (it, true))));
+        setup.api.put(Services, service("busy", &[("tags", &round.to_string())]));
+        setup.receive();
+        let Step::Write(body) = setup.mirror.poll(setup.now) else { panic!("it rests") };
+        let (status, body) = setup.catalog.transact(&body);
+        setup.mirror.on_response(setup.now, status, &body).unwrap();
+        let outdated = ["shop.web.10.0.0.1", "shop.busy.10.0.0.999"];
+        counts.push(outdated.iter().filter(|it| setup.catalog.rows.contains_key(**it)).count());
+    }
+    assert_eq!(counts, [2, 1, 0, 0]);
+    setup.now = setup.now + Duration::from_secs(6);
+    assert!(setup.mirror.is_behind(setup.now));
+    setup.settle();
+    assert!(!setup.mirror.is_behind(setup.now));
+    assert!(setup.catalog.rows.values().all(|it| it.0["Tags"][1] == "3"));
+}
+
+#[test]
+fn pauses_grow_and_a_watch_that_ends_early_is_followed_by_a_list() {
+    let mut setup = Setup::new(Selection::default());
+    setup.receive();
+    let source = &mut setup.mirror.source;
+    let pauses = [(); 6].map(|()| source.on_failure(Nodes, Some(429), String::new()).as_secs());
+    assert_eq!(pauses, [0, 1, 2, 4, 8, 8]);
+    for seconds in [30, 10] {
+        assert!(source.begin_at(setup.now, Nodes, CLUSTER).unwrap().is_watch);
+        source.on_open(Nodes);
+        assert_eq!(source.error(), None);
+        source.on_success(setup.now + Duration::from_secs(seconds), Nodes);
+    }
+    assert!(source.error().is_some() && !source.begin(Nodes).is_watch);
 }

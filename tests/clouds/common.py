@@ -18,6 +18,8 @@ def require_own_network():
         if name.startswith(("AWS_", "CONSUL_", "KUBE")) or name.upper().endswith("_PROXY"):
             del os.environ[name]
     os.environ["HOME"] = os.getcwd()
+    nowhere = serve(lambda _: (404, ""))
+    os.environ |= {"AWS_EC2_METADATA_SERVICE_ENDPOINT": nowhere, "AWS_ENDPOINT_URL": nowhere}
 
 
 def attempt(*command, env={}, input=None):
@@ -93,7 +95,7 @@ def resident_peak_mib(pid):
 
 
 def serve(answer, port=0):
-    """Starts an HTTP server. `answer` gets a request, and returns a status and an iterable of texts."""
+    """Starts an HTTP server. `answer` gets a request, and returns a status, an iterable of texts, and any headers."""
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
         disable_nagle_algorithm = True
@@ -102,8 +104,10 @@ def serve(answer, port=0):
             self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             self.route, _, query = self.path.partition("?")
             self.query = dict(urllib.parse.parse_qsl(query))
-            status, parts = answer(self)
+            status, parts, *headers = answer(self)
             self.send_response(status)
+            for header in headers:
+                self.send_header(*header)
             self.send_header("Transfer-Encoding", "chunked")
             self.end_headers()
             try:

@@ -5,6 +5,7 @@ from common import *
 
 require_own_network()
 history, oldest, is_down, cluster_id, changed = [], 0, False, "first", threading.Condition()
+accepted, throttled = "one", None
 
 
 def put(kind, name, annotations={}, **fields):
@@ -19,9 +20,10 @@ def service(name, /, **annotations):
     put("services", name, annotations, spec={"ports": [{"port": 80}]})
 
 
-def pods(name, ready, starting=()):
+def pods(name, ready, starting=(), stopping=()):
     put("endpointslices", name, ports=[{"name": "", "port": 8080}], endpoints=[
-        {"addresses": [f"10.0.0.{n}"], "conditions": {"serving": n in ready}} for n in [*ready, *starting]])
+        {"addresses": [f"10.0.0.{n}"], "conditions": {"serving": n not in starting, "terminating": n in stopping}}
+        for n in [*ready, *starting, *stopping]])
 
 
 def events(kind, sent):
@@ -38,8 +40,13 @@ def events(kind, sent):
 
 def api(it):
     kind = it.route.split("/")[-1]
+    if throttled is not None:
+        throttled.append(time.monotonic())
+        return 429, "", ("Retry-After", "4")
     if is_down:
         return 503, "the API server is down"
+    if it.headers["Authorization"] != f"Bearer {accepted}":
+        return 401, "Unauthorized"
     if kind == "kube-system":
         return 200, json.dumps({"metadata": {"uid": cluster_id}})
     if "watch" in it.query:
@@ -49,7 +56,7 @@ def api(it):
         return 200, json.dumps({"metadata": {"resourceVersion": str(len(history))}, "items": list(items.values())})
 
 
-servers = secure_servers(*(f"-retry-join=127.0.1.{n}" for n in (1, 2, 3)))
+servers = secure_servers('-hcl=mass_failure { action = "keep" }', *(f"-retry-join=127.0.1.{n}" for n in (1, 2, 3)))
 agent("c1", "127.0.0.1", "-retry-join=127.0.1.1", f"-join-token={tribune('join-token', 'create')}",
       f'-hcl=acl {{ tokens {{ dns = "{new_token("-templated-policy=builtin/dns")}" }} }}')
 tribune("acl", "policy", "create", "-name=sync", """-rules=
@@ -60,15 +67,21 @@ tribune("acl", "policy", "create", "-name=sync", """-rules=
     key "tribune/sync/kubernetes-prod" { policy = "write" }""")
 os.environ["CONSUL_HTTP_ADDR"] = "127.0.0.1:8500"
 token = new_token("-policy-name=sync", "-http-addr=127.0.1.1:8500")
-command = BINARY, "sync", "kubernetes", "-cluster=prod", f"-kubeconfig={kubeconfig(serve(api))}", f"-token-file={write('sync.token', token)}"
+os.chmod(write("plugin", """#!/bin/sh
+echo "$1 $PROFILE $KUBERNETES_EXEC_INFO" >> runs
+printf '{"kind": "ExecCredential", "status": {"token": "%s", "expirationTimestamp": "%s"}}' $(cat credential)"""), 0o755)
+write("credential", "one 2999-01-01T00:00:00Z")
+plugin = {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "./plugin", "args": ["get-token"],
+          "env": [{"name": "PROFILE", "value": "prod"}], "provideClusterInfo": True}
+command = BINARY, "sync", "kubernetes", "-cluster=prod", f"-kubeconfig={kubeconfig(serve(api), exec=plugin)}", f"-token-file={write('sync.token', token)}"
 
 
 def found(name):
     return {int(it.split(".")[-1]) for it in resolve(("127.0.0.1", 8600), f"{name}.service.consul")}
 
 
-def follows(ready, starting=()):
-    pods("web", ready, starting)
+def follows(ready, starting=(), stopping=()):
+    pods("web", ready, starting, stopping)
     eventually(f"DNS has {ready}", lambda: found("web-shop") == ready)
 
 
@@ -81,15 +94,30 @@ def status(code, text):
     eventually(text, lambda: (result := attempt(BINARY, "sync", "status"))[0] == code and text in result[1])
 
 
+def probe():
+    return run("curl", "-sw%{http_code}", "http://127.0.0.1:8080/health")
+
+
 print("instances follow their pods")
 service("web", tags="a,b", weight="3")
-first = start("first", *command)
+first = start("first", *command, "-listen=127.0.0.1:8080")
 follows({1, 2}, [3])
 follows({1, 3}, [2])
 steady = lambda: get("catalog/service/web-shop?filter=ServiceAddress==%2210.0.0.1%22")[0][0]
 row = steady()
 assert (row["ServiceTags"], row["ServiceWeights"]["Passing"], row["ServicePort"]) == (["k8s", "a", "b"], 3, 8080), row
 status(0, "kubernetes-prod  3          2        following")
+
+print("the credential plugin has run once")
+argument, profile, info = read("runs").split()
+assert (argument, profile, probe()) == ("get-token", "prod", "200") and json.loads(info)["spec"]["cluster"]["server"]
+
+print("a scale-down is no mass failure")
+follows({1, *range(20, 29)})
+follows({1, 20, 21}, stopping=range(22, 29))
+status(0, "kubernetes-prod  10         3        following")
+follows({1, 22})
+assert not any("mass failure" in read(f"s{n}.log").lower() for n in (1, 2, 3))
 
 print("a bad annotation and a refused name affect only their Services")
 for name, annotations in ("db", {"port": "sql"}), ("vault", {"name": "secret"}):
@@ -108,9 +136,25 @@ is_down = True
 status(2, "waiting: Kubernetes")
 pods("web", {1, 5})
 oldest = len(history)
-assert found("web-shop") == {1, 4}
+assert found("web-shop") == {1, 4} and probe() == "503"
 is_down = False
 eventually("the sync lists again", lambda: found("web-shop") == {1, 5})
+
+print("it obeys Retry-After, copies no other cluster, renews its credential, and follows a restore of Kubernetes")
+status(0, "following")
+throttled, is_down = [], True
+eventually("it has tried twice", lambda: 4 <= len(throttled))
+assert 4 <= throttled[3] - throttled[0], throttled
+del history[-1]
+pods("web", {1, 30})
+accepted = "two"
+write("credential", "two 2000-01-01T00:00:00Z")
+cluster_id, is_down, throttled = "other", False, None
+status(2, "belongs to another cluster")
+assert found("web-shop") == {1, 5}
+cluster_id = "first"
+eventually("it has the change whose version it had passed", lambda: found("web-shop") == {1, 30})
+assert 4 < len(read("runs").splitlines()), "an expired credential was used again"
 
 print("a new sync takes over, and a frozen one can no longer write")
 first.send_signal(signal.SIGSTOP)

@@ -136,16 +136,18 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "server/cloud",
-        &["api", "base", "client", "io", "kubernetes"],
+        &["acl", "api", "base", "client", "io", "kubernetes"],
         &[
             "aws-lc-rs",
             "chrono",
             "hyper",
+            "hyper-util",
             "percent-encoding",
             "roxmltree",
             "serde",
             "serde_json",
             "tokio",
+            "tracing",
         ],
     ),
     (
@@ -232,8 +234,21 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "fuzz",
         &[
-            "acl", "agent", "api", "base", "core", "delivery", "gossip", "io", "local", "raft",
-            "server", "state", "wal", "xds",
+            "acl",
+            "agent",
+            "api",
+            "base",
+            "core",
+            "delivery",
+            "gossip",
+            "io",
+            "kubernetes",
+            "local",
+            "raft",
+            "server",
+            "state",
+            "wal",
+            "xds",
         ],
         &[
             "arbitrary",

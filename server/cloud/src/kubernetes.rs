@@ -1,6 +1,7 @@
 //! A client of the Kubernetes API.
 
 mod access;
+mod plugin;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,14 +9,25 @@ use std::time::Duration;
 
 use hyper::Method;
 use serde_json::Value;
-use tokio::time::timeout;
-use tribune_client::{RequestError, Stream};
+use tokio::time::{sleep, timeout};
+use tribune_client::{ApiClient, ClientState, RequestError, Stream};
 
 /// Reads its credentials again for each request, because Kubernetes replaces them.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Kubernetes {
     /// `None`: that of `kubectl`, or else the service account of this pod.
-    pub(crate) kubeconfig: Option<PathBuf>,
+    kubeconfig: Option<PathBuf>,
+    plugin: plugin::Cache,
+    /// Has the pause of the last `Retry-After`.
+    state: ClientState,
+}
+
+/// One API server with its credentials, even if the kubeconfig changes meanwhile.
+pub(crate) struct Server<'a> {
+    api: ApiClient,
+    /// The beginning of all paths.
+    prefix: String,
+    plugin: &'a plugin::Cache,
 }
 
 #[derive(Debug)]
@@ -26,6 +38,31 @@ pub(crate) struct Error {
 }
 
 impl Kubernetes {
+    pub(crate) fn new(kubeconfig: Option<PathBuf>) -> Self {
+        Self { kubeconfig, ..Self::default() }
+    }
+
+    /// Returns the current server, after the pause that the last one has asked for.
+    pub(crate) async fn server(&self) -> Result<Server<'_>, Error> {
+        loop {
+            let (mut api, prefix) = access::load(self.kubeconfig.as_deref(), &self.plugin).await?;
+            api.state = self.state.clone();
+            match api.retry_after() {
+                Duration::ZERO => return Ok(Server { api, prefix, plugin: &self.plugin }),
+                pause => sleep(pause).await,
+            }
+        }
+    }
+}
+
+impl Server<'_> {
+    /// What tells this cluster from others.
+    pub(crate) async fn cluster_id(&self) -> Result<String, Error> {
+        let system = self.call(&Method::GET, "/api/v1/namespaces/kube-system", &[], None).await?;
+        let uid = system["metadata"]["uid"].as_str().map(str::to_owned);
+        uid.ok_or_else(|| "kube-system has no uid".to_owned().into())
+    }
+
     /// Sends a request. Returns the body of a response with a status of success.
     pub(crate) async fn open(
         &self,
@@ -34,15 +71,19 @@ impl Kubernetes {
         query: &[(&str, &str)],
         body: Option<&Value>,
     ) -> Result<Stream, Error> {
-        let (mut api, prefix) = access::load(self.kubeconfig.as_deref())?;
+        let mut api = self.api.clone();
         let kind = if method == Method::PATCH {
             "application/merge-patch+json"
         } else {
             "application/json"
         };
         api.headers.push(("Content-Type", kind.to_owned()));
-        let (path, body) = (prefix + path, body.map(Value::to_string).unwrap_or_default());
+        let (path, body) =
+            (self.prefix.clone() + path, body.map(Value::to_string).unwrap_or_default());
         let opened = timeout(RESPONSE_MAX, api.stream(method, &path, query, body.into())).await;
+        if matches!(opened, Ok(Err(RequestError::Status { status: 401, .. }))) {
+            self.plugin.clear().await;
+        }
         let host = api.endpoint.host();
         opened.map_err(|_| format!("{host} does not answer"))?.map_err(|error| match error {
             RequestError::Status { status, body } => {

@@ -8,7 +8,9 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::missing_errors_doc)] // Each error is a text for the operator.
 
+mod api;
 pub mod chart;
+mod credential_helper;
 pub mod join;
 mod kubernetes;
 pub mod sync;
@@ -23,4 +25,10 @@ fn read(path: impl AsRef<std::path::Path>) -> Result<String, String> {
     let path = path.as_ref();
     let failed = |it| format!("{}: {}", path.display(), tribune_client::describe(&it));
     Ok(tribune_client::text::read(path).map_err(failed)?.trim().to_owned())
+}
+
+/// Replaces a leading `~`, as a shell would have.
+fn expand_home(path: &str) -> std::path::PathBuf {
+    let below_home = path.strip_prefix("~/").zip(std::env::home_dir());
+    below_home.map_or_else(|| path.into(), |(rest, home)| home.join(rest))
 }

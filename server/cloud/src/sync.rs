@@ -1,27 +1,31 @@
 //! `tribune sync kubernetes`: executes the steps of a [`Mirror`] while this process holds the lock of its node.
 
 mod lock;
+mod probe;
 mod status;
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use hyper::Method;
+use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_client::session::Session;
 use tribune_client::{ApiClient, Reply};
-pub use tribune_kubernetes::Selection;
 use tribune_kubernetes::{Kind, LockLost, Mirror, Request, Step};
+pub use tribune_kubernetes::{Mapping, NodePortAddress, Selection};
 
 use self::lock::Ended;
 pub(crate) use self::lock::key;
 pub use self::lock::{node_name, remove};
 pub use self::status::{Problem, Report, Status, reports};
-use crate::kubernetes::{self, Kubernetes};
+use crate::api::ask;
+use crate::kubernetes::{self, Kubernetes, Server};
 
 /// What a sync copies, and to which node.
 #[derive(Debug)]
@@ -34,10 +38,23 @@ pub struct Settings {
     pub selection: Selection,
 }
 
+/// Further settings of a sync.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// How Services become instances.
+    pub mapping: Mapping,
+    /// Where it answers liveness probes.
+    pub listen: Option<SocketAddr>,
+}
+
 struct Sync<'a> {
     api: &'a ApiClient,
     settings: &'a Settings,
+    mapping: &'a Mapping,
     kubernetes: Kubernetes,
+    /// Whether it stands by, or else holds the lock and follows Kubernetes.
+    is_working: &'a Cell<bool>,
     log: &'a dyn Fn(&str),
     /// The id of the Kubernetes cluster, once all that the sync needs could be read.
     cluster: Option<String>,
@@ -50,8 +67,9 @@ struct Term<'a> {
     sync: &'a Sync<'a>,
     session: &'a Session,
     mirror: RefCell<Mirror>,
-    /// Why each kind cannot be read.
-    errors: RefCell<BTreeMap<Kind, String>>,
+    start: Instant,
+    /// The value of the lock.
+    stored: RefCell<Status>,
     changed: Notify,
 }
 
@@ -62,11 +80,33 @@ pub async fn run(
     log: &dyn Fn(&str),
     stop: impl Future<Output = ()>,
 ) -> Result<(), String> {
-    let kubernetes = Kubernetes { kubeconfig: settings.kubeconfig.clone() };
-    let mut sync = Sync { api, settings, kubernetes, log, cluster: None, session: None };
+    run_with(api, settings, &Options::default(), log, stop).await
+}
+
+/// Like [`run`], with further settings.
+pub async fn run_with(
+    api: &ApiClient,
+    settings: &Settings,
+    Options { mapping, listen }: &Options,
+    log: &dyn Fn(&str),
+    stop: impl Future<Output = ()>,
+) -> Result<(), String> {
+    let mut listener = None;
+    if let Some(address) = *listen {
+        let bound =
+            TcpListener::bind(tribune_io::net::with_ipv6(address, std::iter::empty())).await;
+        listener = Some(bound.map_err(|it| {
+            format!("Error listening at {address}: {}", tribune_client::describe(&it))
+        })?);
+    }
+    let (kubernetes, is_working) =
+        (Kubernetes::new(settings.kubeconfig.clone()), &Cell::new(false));
+    let mut sync =
+        Sync { api, settings, mapping, kubernetes, is_working, log, cluster: None, session: None };
     let result = tokio::select! {
         () = stop => Ok(()),
         error = sync.run() => Err(error),
+        never = probe::serve(listener, || is_working.get()) => match never {},
     };
     if let Some(session) = sync.session {
         _ = timeout(Duration::from_secs(3), session.destroy()).await;
@@ -80,6 +120,7 @@ impl Sync<'_> {
         loop {
             let start = Instant::now();
             let Err(ended) = self.term().await;
+            self.is_working.set(false);
             match ended {
                 Ended::Fatal(error) => return error,
                 Ended::Retry(text) if text != last || REMINDER < start.elapsed() => {
@@ -93,15 +134,22 @@ impl Sync<'_> {
     }
 
     async fn term(&mut self) -> Result<Infallible, Ended> {
-        let lock = self.acquire().await?;
+        let (lock, cluster) = self.acquire().await?;
         (self.log)(&format!("This sync now writes the node {}.", lock.node));
         let session = self.session.as_ref().expect("it holds the lock");
-        let mirror = Mirror::new(lock, self.settings.selection.clone()).into();
+        let mirror = Mirror::of_cluster(
+            lock,
+            cluster,
+            self.settings.selection.clone(),
+            self.mapping.clone(),
+        )
+        .into();
         let term = Term {
             sync: self,
             session,
             mirror,
-            errors: RefCell::default(),
+            start: Instant::now(),
+            stored: Status::starting().into(),
             changed: Notify::new(),
         };
         tokio::select! {
@@ -117,30 +165,39 @@ impl Sync<'_> {
 }
 
 impl Term<'_> {
+    fn now(&self) -> tribune_base::time::Instant {
+        tribune_base::time::Instant::from_start(self.start.elapsed())
+    }
+
     async fn follow(&self, kind: Kind) -> Infallible {
         loop {
-            let (start, request) = (Instant::now(), self.mirror.borrow_mut().source.begin(kind));
-            let limit = Duration::from_secs(Request::WATCH_SECONDS + 10);
-            let result = timeout(limit, self.receive(kind, &request)).await;
-            let result =
-                result.unwrap_or_else(|_| Err("the connection is silent".to_owned().into()));
+            let pause = match self.request(kind).await {
+                Ok(()) => self.mirror.borrow_mut().source.on_success(self.now(), kind),
+                Err(it) => self.mirror.borrow_mut().source.on_failure(kind, it.status, it.into()),
+            };
             self.changed.notify_one();
-            if let Err(error) = &result {
-                error.status.inspect(|it| self.mirror.borrow_mut().source.on_refusal(kind, *it));
-                self.errors.borrow_mut().insert(kind, error.to_string());
-            }
-            if request.is_watch || result.is_err() {
-                sleep(PAUSE.saturating_sub(start.elapsed())).await;
-            }
+            sleep(pause).await;
         }
     }
 
-    async fn receive(&self, kind: Kind, request: &Request) -> Result<(), kubernetes::Error> {
+    async fn request(&self, kind: Kind) -> Result<(), kubernetes::Error> {
+        let server = self.sync.kubernetes.server().await?;
+        let cluster = server.cluster_id().await?;
+        let request = self.mirror.borrow_mut().source.begin_at(self.now(), kind, &cluster)?;
+        let limit = Duration::from_secs(Request::WATCH_SECONDS + 10);
+        let result = timeout(limit, self.receive(&server, kind, &request)).await;
+        result.map_err(|_| "the connection is silent".to_owned())?
+    }
+
+    async fn receive(
+        &self,
+        server: &Server<'_>,
+        kind: Kind,
+        request: &Request,
+    ) -> Result<(), kubernetes::Error> {
         let query: Vec<_> = request.query.iter().map(|it| (it.0, it.1.as_str())).collect();
-        let mut body = self.sync.kubernetes.open(&Method::GET, kind.path(), &query, None).await?;
-        if request.is_watch {
-            self.errors.borrow_mut().remove(&kind);
-        }
+        let mut body = server.open(&Method::GET, kind.path(), &query, None).await?;
+        self.mirror.borrow_mut().source.on_open(kind);
         while let Some(bytes) = body.next().await? {
             self.mirror.borrow_mut().source.on_bytes(kind, &bytes)?;
             self.changed.notify_one();
@@ -149,8 +206,7 @@ impl Term<'_> {
     }
 
     async fn write(&self) -> Result<Infallible, LockLost> {
-        let (start, Sync { api, settings, .. }) = (Instant::now(), self.sync);
-        let now = || tribune_base::time::Instant::from_start(start.elapsed());
+        let Sync { api, settings, .. } = self.sync;
         let read = async |path: &str| {
             let reply = ask(
                 api,
@@ -163,7 +219,7 @@ impl Term<'_> {
             reply.and_then(|it| it.ok().map_err(|it| format!("Tribune: {it}"))).map_err(LockLost)
         };
         loop {
-            let step = self.mirror.borrow_mut().poll(now());
+            let step = self.mirror.borrow_mut().poll(self.now());
             match step {
                 Step::Read => {
                     let (services, checks) =
@@ -173,10 +229,11 @@ impl Term<'_> {
                 Step::Write(body) => {
                     let reply =
                         ask(api, &Method::PUT, "/v1/txn", &[], &body).await.map_err(LockLost)?;
-                    self.mirror.borrow_mut().on_response(now(), reply.status, &reply.body)?;
+                    self.mirror.borrow_mut().on_response(self.now(), reply.status, &reply.body)?;
                 }
                 Step::Wait(until) => {
-                    _ = timeout(until.since(now()).min(REMINDER), self.changed.notified()).await;
+                    _ = timeout(until.since(self.now()).min(REMINDER), self.changed.notified())
+                        .await;
                 }
             }
         }
@@ -187,17 +244,17 @@ impl Term<'_> {
         let mut changes = lock::follow(self.sync.api, &self.sync.settings.node);
         loop {
             let known = changes.index;
-            match changes.next().await.and_then(Reply::pairs) {
-                Ok(pairs)
-                    if pairs.iter().all(|it| it.session.as_ref() != Some(&self.session.id)) =>
-                {
+            if let Ok(pairs) = changes.next().await.and_then(Reply::pairs) {
+                let Some(own) =
+                    pairs.iter().find(|it| it.session.as_ref() == Some(&self.session.id))
+                else {
                     return "it has lost the lock".to_owned();
-                }
-                Ok(_) if changes.index != known => {
+                };
+                if changes.index != known {
+                    self.stored.replace(Status::parse(&own.value()));
                     self.mirror.borrow_mut().read_again();
                     self.changed.notify_one();
                 }
-                Ok(_) | Err(_) => {}
             }
             sleep(PAUSE).await;
         }
@@ -205,47 +262,20 @@ impl Term<'_> {
 
     /// Logs what is new in the status, and stores it as the value of the lock.
     async fn publish(&self) -> Infallible {
-        let (mut stored, mut logged) = (Status::starting(), BTreeSet::new());
+        let mut logged = BTreeSet::new();
         loop {
-            let status = Status::of(&self.mirror.borrow(), self.errors.borrow().values().next());
+            let status = Status::of(&self.mirror.borrow(), self.now());
+            self.sync.is_working.set(self.mirror.borrow().source.error().is_none());
             let lines: BTreeSet<_> = status.lines().collect();
             lines.difference(&logged).for_each(|it| (self.sync.log)(it));
             logged = lines;
-            if status != stored && self.sync.store(self.session, &status).await == Ok(true) {
-                stored = status;
+            let is_new = status != *self.stored.borrow();
+            if is_new && self.sync.store(self.session, &status).await == Ok(true) {
+                self.stored.replace(status);
             }
             sleep((PAUSE / 2).max(self.sync.api.retry_after())).await;
         }
     }
-}
-
-/// Sends a request to Tribune, with a time limit that is longer than an election.
-async fn ask(
-    api: &ApiClient,
-    method: &Method,
-    path: &str,
-    query: &[(&str, &str)],
-    body: &str,
-) -> Result<Reply, String> {
-    let reply =
-        timeout(Duration::from_secs(15), api.request(method, path, query, body.to_owned().into()))
-            .await;
-    reply.map_err(|_| "Tribune does not answer")?.map_err(|it| format!("Tribune: {it}"))
-}
-
-/// Like [`ask`], for a response that must have the status 200.
-pub(crate) async fn call(
-    api: &ApiClient,
-    method: &Method,
-    path: &str,
-    query: &[(&str, &str)],
-    body: &str,
-) -> Result<serde_json::Value, String> {
-    let reply = ask(api, method, path, query, body)
-        .await?
-        .ok()
-        .map_err(|it| format!("Tribune: {path}: {it}"))?;
-    Ok(serde_json::from_slice(&reply.body).unwrap_or_default())
 }
 
 /// The least time between two attempts.

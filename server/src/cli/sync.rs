@@ -1,11 +1,12 @@
 //! `tribune sync`
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use tribune_client::blocking::block_on;
-use tribune_cloud::sync::{self, Report, Selection, Settings};
+use tribune_cloud::sync::{self, Mapping, NodePortAddress, Options, Report, Selection, Settings};
 
 use super::client::Client;
 use super::table;
@@ -41,6 +42,24 @@ pub(crate) struct Kubernetes {
     /// Copy only Services whose annotation consul.hashicorp.com/service-sync is true.
     #[arg(long)]
     only_annotated: bool,
+    /// End each name with its namespace, as in web-shop.
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "true", default_missing_value = "true")]
+    add_k8s_namespace_suffix: bool,
+    /// The tag of each instance.
+    #[arg(long, value_name = "tag", default_value = "k8s")]
+    k8s_tag: String,
+    /// Which address of its node an instance of a `NodePort` gets.
+    #[arg(long, value_name = "type", default_value = "ExternalFirst")]
+    #[arg(value_parser = ["ExternalFirst", "ExternalOnly", "InternalOnly"])]
+    node_port_sync_type: String,
+    /// Give a `LoadBalancer` an instance for each pod, instead of its own address.
+    #[arg(long)]
+    sync_load_balancer_endpoints: bool,
+    /// Answer liveness probes at this address, such as 0.0.0.0:8080. The status is 503 while the sync cannot read
+    /// Kubernetes or hold its lock.
+    #[arg(long, value_name = "address")]
+    listen: Option<SocketAddr>,
     #[command(flatten)]
     cluster: Cluster,
 }
@@ -89,12 +108,27 @@ impl Kubernetes {
         };
         let node = sync::node_name(&self.cluster.cluster)?;
         let settings = Settings { node, kubeconfig: self.kubeconfig.clone(), selection };
+        let mut options = Options::default();
+        options.listen = self.listen;
+        options.mapping = Mapping {
+            adds_namespace: self.add_k8s_namespace_suffix,
+            tag: self.k8s_tag.clone(),
+            node_port_address: match &*self.node_port_sync_type {
+                "ExternalOnly" => NodePortAddress::ExternalOnly,
+                "InternalOnly" => NodePortAddress::InternalOnly,
+                _ => NodePortAddress::ExternalFirst,
+            },
+            bypasses_load_balancers: self.sync_load_balancer_endpoints,
+        };
         let terminal = RefCell::new(terminal);
         let note =
             |text: &str| terminal.borrow_mut().note(format!("{} {}", log::now(), one_line(text)));
         Ok(block_on(&client.runtime, async {
             let mut signals = StopSignals::new().map_err(|it| format!("Error starting: {it}"))?;
-            sync::run(&client.api, &settings, &note, async { _ = signals.next().await }).await
+            sync::run_with(&client.api, &settings, &options, &note, async {
+                _ = signals.next().await
+            })
+            .await
         })?)
     }
 }

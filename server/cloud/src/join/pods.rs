@@ -2,6 +2,7 @@
 
 use hyper::Method;
 use serde_json::Value;
+use tribune_base::json::items;
 use tribune_base::text::parse_bool;
 use tribune_io::join::with_port;
 
@@ -24,11 +25,8 @@ pub(super) fn check(provider: &Provider) -> Result<(), String> {
 }
 
 pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String> {
-    let expand = |path: &str| match path.strip_prefix("~/").zip(std::env::home_dir()) {
-        Some((rest, home)) => home.join(rest),
-        None => path.into(),
-    };
-    let kubernetes = Kubernetes { kubeconfig: provider.get("kubeconfig").map(expand) };
+    let kubernetes = Kubernetes::new(provider.get("kubeconfig").map(crate::expand_home));
+    let server = kubernetes.server().await?;
     let namespace = provider.get("namespace").unwrap_or("default");
     let path = format!("/api/v1/namespaces/{namespace}/pods");
     let is_of_host = provider.get("host_network").and_then(parse_bool) == Some(true);
@@ -44,7 +42,7 @@ pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String
             ("continue", &next),
         ];
         query.retain(|it| !it.1.is_empty());
-        let page = kubernetes.call(&Method::GET, &path, &query, None).await?;
+        let page = server.call(&Method::GET, &path, &query, None).await?;
         for pod in items(&page["items"]) {
             match address(pod, is_of_host) {
                 Ok(address) => found.extend(address),
@@ -53,10 +51,10 @@ pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String
         }
         page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
         if next.is_empty() {
-            return if found.is_empty() { Err(problem) } else { Ok(found) };
+            break;
         }
     }
-    Err("too many pods match".to_owned())
+    if found.is_empty() { Err(problem) } else { Ok(found) }
 }
 
 /// A pod need not be ready: a server becomes ready only after it has joined.
@@ -66,7 +64,7 @@ fn address(pod: &Value, is_of_host: bool) -> Result<Option<String>, String> {
     let Some(name) = pod["metadata"]["annotations"][PORT].as_str() else {
         return Ok(Some(ip.to_owned()));
     };
-    let mut ports = items(&pod["spec"]["containers"]).flat_map(|it| items(&it["ports"]));
+    let mut ports = items(&pod["spec"]["containers"]).iter().flat_map(|it| items(&it["ports"]));
     let named = ports.find(|it| it["name"] == name).and_then(|it| {
         let of_host = it["hostPort"].as_u64().filter(|_| is_of_host);
         u16::try_from(of_host.or_else(|| it["containerPort"].as_u64())?).ok()
@@ -75,10 +73,6 @@ fn address(pod: &Value, is_of_host: bool) -> Result<Option<String>, String> {
         format!("{PORT} of the pod {} is no number, and none of its ports", pod["metadata"]["name"])
     };
     Ok(Some(with_port(ip, named.or_else(|| name.parse().ok()).ok_or_else(invalid)?)))
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 const PORT: &str = "consul.hashicorp.com/auto-join-port";

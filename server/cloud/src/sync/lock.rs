@@ -12,7 +12,8 @@ use tribune_client::kv::{self, Pair};
 use tribune_client::session::{Session, Settings};
 use tribune_kubernetes::{Kind, Lock};
 
-use super::{Status, Sync, ask, call};
+use super::{Status, Sync};
+use crate::api::{ask, call};
 
 /// Why a sync does not write.
 pub(super) enum Ended {
@@ -51,8 +52,8 @@ pub async fn remove(api: &ApiClient, node: &str) -> Result<(), String> {
 
 impl Sync<'_> {
     /// Returns when this process holds the lock, with a new session. A new process takes the lock from its holder, which
-    /// may be its own dead predecessor. A process that has lost the lock waits for it.
-    pub(super) async fn acquire(&mut self) -> Result<Lock, Ended> {
+    /// may be its own dead predecessor. A process that has lost the lock waits for it. Also returns the cluster's id.
+    pub(super) async fn acquire(&mut self) -> Result<(Lock, String), Ended> {
         let (api, node) = (self.api, &self.settings.node);
         let cluster = match &self.cluster {
             Some(it) => it.clone(),
@@ -74,6 +75,7 @@ impl Sync<'_> {
                 (Some(_), _) => {}
             }
             is_standby = true;
+            self.is_working.set(true);
             changes.next().await.map_err(|it| format!("Tribune: {it}"))?;
         }
         let name = "tribune sync kubernetes".to_owned();
@@ -85,7 +87,7 @@ impl Sync<'_> {
         self.session = Some(session);
         let session = self.session.as_ref().expect("it was just set");
         if self.store(session, &Status::starting()).await? {
-            return Ok(lock);
+            return Ok((lock, cluster));
         }
         Err("another sync has taken the lock".to_owned().into())
     }
@@ -98,15 +100,11 @@ impl Sync<'_> {
 
     /// Also checks the permissions, so that a sync which cannot work does not replace one that does.
     async fn identify_cluster(&self) -> Result<String, String> {
+        let server = self.kubernetes.server().await?;
         for kind in Kind::ALL {
-            self.kubernetes.call(&Method::GET, kind.path(), &[("limit", "1")], None).await?;
+            server.call(&Method::GET, kind.path(), &[("limit", "1")], None).await?;
         }
-        let system =
-            self.kubernetes.call(&Method::GET, "/api/v1/namespaces/kube-system", &[], None).await?;
-        Ok(system["metadata"]["uid"]
-            .as_str()
-            .ok_or("Kubernetes: kube-system has no uid")?
-            .to_owned())
+        Ok(server.cluster_id().await?)
     }
 
     /// Creates the node, or checks that it belongs to this cluster.

@@ -1,12 +1,17 @@
 //! What a sync says about itself in the value of its lock.
 
+use std::collections::BTreeSet;
+
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tribune_api::v1::diagnosis::SYNC_MARK;
+use tribune_base::json::items;
+use tribune_base::time::Instant;
 use tribune_client::ApiClient;
 use tribune_kubernetes::Mirror;
 
-use super::{call, lock};
+use super::lock;
+use crate::api::call;
 
 /// The state of a running sync. It has no counts, so it changes rarely.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -44,16 +49,23 @@ impl Status {
         Self { obstacle: "the first lists are not complete".to_owned(), problems: Vec::new() }
     }
 
-    pub(super) fn of(mirror: &Mirror, error: Option<&String>) -> Self {
+    pub(super) fn of(mirror: &Mirror, now: Instant) -> Self {
         let problems =
             mirror.problems().map(|(service, text)| Problem { service, text: text.to_owned() });
-        match error {
+        match mirror.source.error() {
             None if !mirror.source.is_complete() => Self::starting(),
-            _ => Self {
-                obstacle: error.cloned().unwrap_or_default(),
+            error => Self {
+                obstacle: error
+                    .or_else(|| mirror.is_behind(now).then_some(BEHIND))
+                    .unwrap_or_default()
+                    .to_owned(),
                 problems: problems.take(200).collect(),
             },
         }
+    }
+
+    pub(super) fn parse(value: &[u8]) -> Self {
+        serde_json::from_slice(value).unwrap_or_else(|_| Self::starting())
     }
 
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
@@ -77,17 +89,22 @@ pub async fn reports(api: &ApiClient) -> Result<Vec<Report>, String> {
         "",
     )
     .await?;
-    let marked =
-        nodes.as_array().into_iter().flatten().filter(|it| it["Meta"][SYNC_MARK].is_string());
+    let marked = items(&nodes).iter().filter(|it| it["Meta"][SYNC_MARK].is_string());
     let mut reports = Vec::new();
     for node in marked.filter_map(|it| it["Node"].as_str()) {
         let checks = call(api, &Method::GET, &format!("/v1/health/node/{node}"), &[], "").await?;
-        let checks = checks.as_array().map(Vec::as_slice).unwrap_or_default();
-        let counts = (checks.len(), checks.iter().filter(|it| it["Status"] == "passing").count());
+        let checks = items(&checks).iter();
+        let all: BTreeSet<_> = checks.clone().map(|it| it["ServiceID"].as_str()).collect();
+        let failing: BTreeSet<_> = checks
+            .filter(|it| it["Status"] != "passing")
+            .map(|it| it["ServiceID"].as_str())
+            .collect();
+        let counts = (all.len(), all.len() - failing.len());
         let held = lock::read(api, node).await?.filter(|it| it.session.is_some());
-        let status = held
-            .map(|it| serde_json::from_slice(&it.value()).unwrap_or_else(|_| Status::starting()));
+        let status = held.map(|it| Status::parse(&it.value()));
         reports.push(Report { node: node.to_owned(), counts, status });
     }
     Ok(reports)
 }
+
+const BEHIND: &str = "Tribune takes the changes more slowly than they come";

@@ -26,12 +26,28 @@ def admin(*arguments):
     return kubectl("-n", "t", "exec", "tribune-0", "--", "tribune", *arguments)
 
 
-def helm(*settings):
-    output = run("helm", "upgrade", "--install", "tribune", f"{HERE}/helm", "-n", "t", "--reuse-values", "--wait",
-                 "--timeout=4m", *(f"--set={it}" for it in settings))
+def helm(*settings, chart="helm"):
+    output = run("helm", "upgrade", "--install", "tribune", f"{HERE}/{chart}", "-n", "t", "--reuse-values", "--wait",
+                 "--timeout=6m", *(f"--set={it}" for it in settings))
     assert "PodSecurity" not in output, output
     kubectl("-n", "t", "rollout", "status", "statefulset/tribune", "--timeout=5m")
     return output
+
+
+def refuses(setting, text, job="tribune-prepare"):
+    code, _ = attempt("helm", "upgrade", "tribune", f"{HERE}/helm", "-n", "t", "--reuse-values", f"--set={setting}")
+    assert code != 0 and text in attempt("kubectl", "-n", "t", "logs", f"job/{job}", "--all-containers", "--ignore-errors")[1]
+
+
+def secret(name, key):
+    return kubectl("-n", "t", "get", f"secret/{name}", f'-o=go-template={{{{index .data "{key}" | base64decode}}}}')
+
+
+def load_credentials():
+    global token, trust
+    context = ssl.create_default_context(cafile=write("ca.pem", kubectl("-n", "t", "get", "configmap/tribune-ca", r"-o=jsonpath={.data.ca\.pem}") + "\n"))
+    context.check_hostname = False  # This process has no resolver. `usage` checks the name.
+    token, trust = secret("tribune-tokens", "management.token"), context
 
 
 def get(path):
@@ -93,6 +109,10 @@ def writes_at_agent():
     request(f"{HTTP}/kv/b", "PUT", b"1", {"X-Consul-Token": token})
 
 
+def lookups_at_service():
+    assert resolve((dns_service, 53), "web-default.service.consul")
+
+
 def ready_pods():
     pods = api("/api/v1/namespaces/default/pods?labelSelector=app%3Dweb")["items"]
     is_ready = lambda it: {"Ready": "True"}.items() <= {c["type"]: c["status"] for c in it["status"].get("conditions", [])}.items()
@@ -123,6 +143,15 @@ def roll():
     kubectl("rollout", "restart", "deployment/web")
     kubectl("rollout", "status", "deployment/web", "--timeout=3m")
     catches_up()
+
+
+def from_earlier_release():
+    objects = lambda: set(kubectl("-n", "t", "get", "service,statefulset,deployment,pvc,configmap", "-o=custom-columns=:metadata.name,:metadata.uid").split())
+    before = objects()
+    with meanwhile(writes_at_service, writes_at_agent, lookups_at_service, departures_of_pods):
+        helm(f"image={IMAGE}")
+        roll()
+    assert objects() == before and admin("kv", "get", "kept") == "yes"
 
 
 def usage():
@@ -167,10 +196,11 @@ def outage():
 
 
 def mistakes():
-    for setting, text in ('config=log_levle = "debug"', "log_levle"), ("datacenter=other", "must stay dc1"):
-        code, _ = attempt("helm", "upgrade", "tribune", f"{HERE}/helm", "-n", "t", "--reuse-values", f"--set={setting}")
-        assert code != 0 and text in attempt("kubectl", "-n", "t", "logs", "job/tribune-prepare", "--all-containers", "--ignore-errors")[1]
-        assert "log_levle" not in kubectl("-n", "t", "get", "configmap/tribune-config", "-o=yaml")
+    refuses('config=log_levle = "debug"', "log_levle")
+    assert "log_levle" not in kubectl("-n", "t", "get", "configmap/tribune-config", "-o=yaml")
+    refuses("datacenter=other", "must stay dc1")
+    refuses("fullnameOverride=other", "set fullnameOverride=tribune", "other-prepare")
+    kubectl("-n", "t", "delete", "job/other-prepare")
     helm()
 
 
@@ -200,6 +230,67 @@ def upgrade():
         helm("backups.retain=5", "sync.denyNamespaces={other}")
         roll()
     assert key() == before[0] and not uids() & before[1]
+
+
+def xds():
+    """A pod calls another one. The bootstrap is made as the book says."""
+    helm("xds.enabled=true")
+    reader = json.loads(admin("acl", "token", "create", "-format=json", "-templated-policy=builtin/dns"))["SecretID"]
+    config = admin("xds", "bootstrap", "-id=shop", f"-token={reader}", "-xds-addr=https://tribune.t.svc:18000", "-ca-file=/ca/ca.pem")
+    kubectl("create", "configmap", "xds-ca", "--from-file=ca.pem")
+    folders = {"usr": "/usr", "lib": "/lib", "lib64": "/lib64", "grpcio": f"{HERE}/grpcio"}
+    volumes = [{"name": "ca", "configMap": {"name": "xds-ca"}}, *({"name": name, "hostPath": {"path": it}} for name, it in folders.items())]
+    python = lambda code: {
+        "image": "localhost/box:1", "command": ["/usr/bin/python3", "-c", f"import concurrent.futures, grpc; {code}"],
+        "env": [{"name": "PYTHONPATH", "value": "/grpcio"}, {"name": "GRPC_XDS_BOOTSTRAP_CONFIG", "value": config}],
+        "volumeMounts": [{"name": it["name"], "mountPath": f"/{it['name']}"} for it in volumes]}
+    server = python("h = grpc.method_handlers_generic_handler('a', {'B': grpc.unary_unary_rpc_method_handler(lambda it, _: it * 2)}); "
+                    "s = grpc.server(concurrent.futures.ThreadPoolExecutor(), [h]); s.add_insecure_port('0.0.0.0:80'); s.start(); s.wait_for_termination()")
+    apply(service("echo", selector={"app": "echo"}), {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "echo", "labels": {"app": "echo"}},
+          "spec": {"containers": [server | {"name": "c"}], "volumes": volumes}})
+    caller = python("print(grpc.insecure_channel('xds:///echo-default').unary_unary('/a/B')(b'ab', timeout=50, wait_for_ready=True))")
+    assert "b'abab'" in finish("caller", caller, volumes=volumes)
+
+
+def rotation():
+    assert "The Helm chart manages this key" in attempt(BINARY, "cluster-key", "rotate", f"-token={token}")[1]
+    refuses("rotation=switch", "first set rotation=trust")
+    gossip_keys = lambda: {key for it in get("operator/keyring")[0] for key in it["Keys"]}
+    old_tokens = [secret("tribune-tokens", f"{it}.token") for it in ("management", "dns", "sync")]
+    old_gossip, old_trust = gossip_keys(), write("old.pem", read("ca.pem"))
+    with meanwhile(writes_at_service, writes_at_agent, lookups_at_service, departures_of_pods):
+        for step, count in ("trust", 2), ("switch", 1), ("switch", 1), ("finish", 1):
+            print(time.strftime("   %X"), step)
+            helm(f"rotation={step}")
+            load_credentials()
+            assert read("ca.pem").count("BEGIN") == count
+        roll()
+    assert all("ACL not found" in attempt(BINARY, "acl", "token", "read", "-self", f"-token={it}")[1] for it in old_tokens)
+    assert "unknown authority" in attempt(BINARY, "members", f"-http-addr=https://{https}:8501", f"-ca-file={old_trust}")[1]
+    assert len(gossip_keys()) == 1 and not gossip_keys() & old_gossip
+    # A server that has lost its volume has only the Secrets.
+    kubectl("-n", "t", "delete", "pvc/data-tribune-2", "pod/tribune-2")
+    eventually("it votes again", lambda: kubectl("-n", "t", "exec", "tribune-2", "--", "tribune", "ready", "-voter") or True, 240, 2)
+    eventually("it has the gossip key", lambda: len(gossip_keys()) == 1)
+
+
+def dependency():
+    run("sh", "-c", f"mkdir -p shop/charts && cp -r {HERE}/helm shop/charts/tribune")
+    write("shop/Chart.yaml", json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [
+        {"name": "tribune", "version": "*", "condition": "tribune.enabled"}]}))
+    kubectl("create", "priorityclass", "high", "--value=9")
+    values = ["enabled=true", f"image={IMAGE}", "servers=1", "resources.requests.cpu=10m", "priorityClassName=high", "commonLabels.team=7",
+              "podAnnotations.a=true", "jobs.podAnnotations.a=false", "podSecurityContext.runAsUser=9000"]
+    install = lambda name, *flags: run("helm", "upgrade", "--install", name, "./shop", *flags, *(f"--set=tribune.{it}" for it in values))
+    install("shop", "--wait")
+    pod = api("/api/v1/namespaces/default/pods/shop-tribune-0")
+    assert (pod["metadata"]["annotations"]["a"], pod["spec"]["priority"], pod["spec"]["securityContext"]["runAsUser"]) == ("true", 9, 9000)
+    assert "service/shop-tribune" in kubectl("get", "services", "-l=team=7", "-o=name").split()
+    run("helm", "uninstall", "shop")
+    # Earlier charts gave a dependency the bare name of the release.
+    kubectl("create", "configmap", "old-ca")
+    kubectl("annotate", "configmap", "old-ca", "tribune/authority=1")
+    assert "serviceName: old-servers" in install("old", "--dry-run=server")
 
 
 def scaling():
@@ -276,20 +367,21 @@ try:
     kubectl("create", "namespace", "t")
     kubectl("label", "namespace", "t", *(f"pod-security.kubernetes.io/{it}=restricted" for it in ("enforce", "warn")))
     began = time.time()
-    notes = helm(f"image={IMAGE}", "sync.enabled=true", "backups.interval=1m", "resources.requests.cpu=10m")
+    earlier = os.environ["OLD_IMAGE"]
+    notes = helm(f"image={earlier or IMAGE}", "sync.enabled=true", "backups.interval=1m", "resources.requests.cpu=10m", chart="earlier" if earlier else "helm")
     print(f"installed in {time.time() - began:.0f} s")
     admin("kv", "put", "kept", "yes")
-    token = kubectl("-n", "t", "get", "secret/tribune-tokens", '-o=go-template={{index .data "management.token" | base64decode}}')
-    trust = ssl.create_default_context(cafile=write("ca.pem", kubectl("-n", "t", "get", "configmap/tribune-ca", r"-o=jsonpath={.data.ca\.pem}") + "\n"))
-    trust.check_hostname = False  # This process has no resolver. `usage` checks the name.
-    https = kubectl("-n", "t", "get", "service/tribune", "-o=jsonpath={.spec.clusterIP}")
+    load_credentials()
+    https, dns_service = kubectl("-n", "t", "get", "service/tribune", "service/tribune-dns", "-o=jsonpath={..clusterIP}").split()
     dns_token = json.loads(admin("acl", "token", "create", "-format=json", "-templated-policy=builtin/dns"))["SecretID"]
     agent("machine", NODE, f"-join-token={admin('join-token', 'create')}", f'-hcl=acl {{ tokens {{ dns = "{dns_token}" }} }}',
           '-hcl=addresses { http = "127.0.0.1" }', '-retry-join=provider=k8s namespace=t label_selector="app.kubernetes.io/component=server"')
     apply(service("web", selector={"app": "web"}), {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
           "spec": {"replicas": 4, "selector": {"matchLabels": {"app": "web"}}, "template": template("web")}})
     catches_up()
-    for part in usage, backups, outage, mistakes, latency, faults, upgrade, scaling, size, reinstallation, manifest:
+    if earlier:
+        from_earlier_release()
+    for part in usage, backups, outage, mistakes, latency, faults, upgrade, xds, rotation, scaling, size, reinstallation, dependency, manifest:
         if part.__name__ in sys.argv[1:] or not sys.argv[1:]:
             print(time.strftime("%X"), part.__name__)
             part()

@@ -1,20 +1,21 @@
 //! The steps of the Helm chart that its templates cannot do. Each one may be repeated.
 
-use std::collections::BTreeMap;
+mod rotation;
+mod secrets;
+
 use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tribune_base::id::Uuid;
-use tribune_base::json::{base64, base64_decode};
+use tribune_base::json::items;
 use tribune_client::ApiClient;
-use tribune_io::entropy;
-use tribune_io::tls::issue::{Authority, derive_token, management_token, parse_keys};
 
+pub use self::rotation::Step;
+use crate::api::call;
 use crate::kubernetes::{self, Kubernetes};
-use crate::sync::{self, call};
-use crate::{read, variable};
+use crate::{read, sync, variable};
 
 /// An installation of the chart.
 #[derive(Debug)]
@@ -26,61 +27,6 @@ pub struct Release {
 }
 
 impl Release {
-    /// Before the servers start: stores the cluster key, and the tokens and the authority that derive from it.
-    /// Helm never sees these, so neither an upgrade nor `helm template` can replace them.
-    pub async fn prepare(&self, datacenter: &str) -> Result<(), String> {
-        let Self { name, namespace } = self;
-        let kubernetes = Kubernetes::default();
-        let text = match kubernetes.find(&format!("{}/{name}", self.path("secrets"))).await? {
-            Some(secret) => {
-                base64_decode(secret["data"]["cluster.key"].as_str().unwrap_or_default())
-                    .unwrap_or_default()
-            }
-            None if self.stateful_set().await?.is_some() => {
-                return Err(format!(
-                    "the Secret {name} with the cluster key is gone. Create it again from your copy"
-                ));
-            }
-            None => {
-                let text = base64(&entropy::secret::<32>());
-                let secret =
-                    json!({ "metadata": { "name": name }, "stringData": { "cluster.key": text } });
-                kubernetes.call(&Method::POST, &self.path("secrets"), &[], Some(&secret)).await?;
-                text.into()
-            }
-        };
-        let keys = parse_keys(&String::from_utf8_lossy(&text));
-        let keys = keys.ok_or_else(|| {
-            format!("the Secret {namespace}/{name} needs a cluster.key from `tribune keygen`")
-        })?;
-        let key = &keys.0[0];
-        let old = kubernetes
-            .find(&format!("{}/{name}-tokens", self.path("secrets")))
-            .await?
-            .unwrap_or_default();
-        if let Some(old) =
-            old["metadata"]["annotations"][DATACENTER].as_str().filter(|it| *it != datacenter)
-        {
-            return Err(format!(
-                "the datacenter must stay {old}. For a new and empty cluster, first save a backup outside of the volumes with `tribune snapshot save`. Then delete the volumes and the Secret {name}-tokens"
-            ));
-        }
-        let [dns, sync] =
-            ["dns", "sync"].map(|it| derive_token(key, &format!("{it} token {datacenter}")));
-        let tokens = BTreeMap::from([
-            ("management.token", management_token(key, datacenter).to_string()),
-            ("dns.token", dns.to_string()),
-            ("dns.hcl", format!("acl {{ tokens {{ dns = \"{dns}\" }} }}\n")),
-            ("sync.token", sync.to_string()),
-        ]);
-        self.store("secrets", "tokens", json!({ "metadata": { "annotations": { DATACENTER: datacenter } }, "stringData": tokens }), &Value::Null).await?;
-        // Each derived certificate has another serial number, so one for the same key is kept.
-        let authority = Authority::derive(key);
-        let annotations = json!({ "tribune/authority": authority.id.to_string() });
-        let map = json!({ "metadata": { "annotations": annotations }, "data": { "ca.pem": authority.certificate } });
-        self.store("configmaps", "ca", map, &annotations["tribune/authority"]).await
-    }
-
     /// Before the server in this pod stops: waits until Services no longer lead to it. If the StatefulSet has
     /// shrunk, the server then leaves, so that the others do not count it for their quorum.
     pub async fn stop(&self, api: &ApiClient) -> Result<(), String> {
@@ -114,7 +60,7 @@ impl Release {
         }
         // A surplus server that is down cannot leave, and this one may be needed for a quorum until it is removed.
         let members = call(api, &Method::GET, "/v1/agent/members", &[], "").await?;
-        for member in members.as_array().into_iter().flatten().filter(|it| it["Status"] != ALIVE) {
+        for member in items(&members).iter().filter(|it| it["Status"] != ALIVE) {
             let suffix = member["Name"]
                 .as_str()
                 .and_then(|it| it.strip_prefix(&self.name)?.strip_prefix('-'));
@@ -128,39 +74,13 @@ impl Release {
         call(api, &Method::PUT, "/v1/agent/leave", &[], "").await.map(drop)
     }
 
-    fn path(&self, kind: &str) -> String {
-        format!("/api/v1/namespaces/{}/{kind}", self.namespace)
-    }
-
     async fn stateful_set(&self) -> Result<Option<Value>, kubernetes::Error> {
         let Self { name, namespace } = self;
         Kubernetes::default()
+            .server()
+            .await?
             .find(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"))
             .await
-    }
-
-    /// Creates or updates an object, unless it has this `authority` already.
-    async fn store(
-        &self,
-        kind: &str,
-        suffix: &str,
-        mut object: Value,
-        authority: &Value,
-    ) -> Result<(), String> {
-        let (kubernetes, name) = (Kubernetes::default(), format!("{}-{suffix}", self.name));
-        let (all, own) = (self.path(kind), format!("{}/{name}", self.path(kind)));
-        object["metadata"]["name"] = json!(name);
-        let (method, path) = match kubernetes.find(&own).await? {
-            Some(old)
-                if !authority.is_null()
-                    && old["metadata"]["annotations"]["tribune/authority"] == *authority =>
-            {
-                return Ok(());
-            }
-            Some(_) => (Method::PATCH, own),
-            None => (Method::POST, all),
-        };
-        Ok(kubernetes.call(&method, &path, &[], Some(&object)).await.map(drop)?)
     }
 }
 
@@ -171,9 +91,17 @@ pub async fn configure(
     node: Option<&str>,
     log: &dyn Fn(&str),
 ) -> Result<(), String> {
+    retry(log, async || try_configure(api, files, node).await).await
+}
+
+/// Repeats an attempt for some minutes, and logs why.
+async fn retry(
+    log: &dyn Fn(&str),
+    attempt: impl AsyncFn() -> Result<(), String>,
+) -> Result<(), String> {
     let (deadline, mut last) = (Instant::now() + Duration::from_mins(4), String::new());
     loop {
-        match try_configure(api, files, node).await {
+        match attempt().await {
             Err(error) if Instant::now() < deadline => {
                 if error != last {
                     log(&format!("Waiting: {error}"));
@@ -240,14 +168,12 @@ async fn put_token(
 
 async fn exists(api: &ApiClient, list: &str, name: &str) -> Result<bool, String> {
     let all = call(api, &Method::GET, &format!("/v1/acl/{list}"), &[], "").await?;
-    Ok(all.as_array().into_iter().flatten().any(|it| it["Name"] == name))
+    Ok(items(&all).iter().any(|it| it["Name"] == name))
 }
 
 async fn put(api: &ApiClient, path: &str, row: &Value) -> Result<(), String> {
     call(api, &Method::PUT, &format!("/v1/acl/{path}"), &[], &row.to_string()).await.map(drop)
 }
-
-const DATACENTER: &str = "tribune/datacenter";
 
 /// The status of a member.
 const ALIVE: u8 = 1;

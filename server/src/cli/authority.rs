@@ -147,6 +147,13 @@ impl ClusterKey {
                 "The key cannot be rotated: other datacenters would not trust the new authority.",
             ));
         }
+        let of_chart =
+            client.get("/v1/catalog/service/consul", &[("node-meta", "tribune-managed-by:helm")]);
+        if of_chart.and_then(Reply::json::<Vec<serde_json::Value>>).is_ok_and(|it| !it.is_empty()) {
+            return Err(Failure::new(
+                "The Helm chart manages this key. Rotate it with `helm upgrade --set rotation=trust`, as the guide for Kubernetes describes.",
+            ));
+        }
         client
             .put("/v1/operator/cluster-key/rotate", &[], "")
             .and_then(Reply::ok)

@@ -39,6 +39,12 @@ pub(crate) struct Prepare {
     /// The datacenter of the servers.
     #[arg(long, value_name = "name")]
     datacenter: String,
+    /// Refuse to replace an installation with this name.
+    #[arg(long, value_name = "name")]
+    former_name: Option<String>,
+    /// Also take this step of a rotation of the cluster key.
+    #[arg(long, value_name = "step", value_parser = ["trust", "switch", "finish"])]
+    rotation: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -68,17 +74,34 @@ impl Chart {
         let Client { api, runtime, .. } =
             Client::new(target, terminal).map_err(|it| it.to_string())?;
         let terminal = RefCell::new(terminal);
+        let note = |text: &str| terminal.borrow_mut().note(text);
         Ok(block_on(&runtime, async {
             match self {
                 Self::Configure(Configure { files, cluster, .. }) => {
                     let node = cluster.as_deref().map(sync::node_name).transpose()?;
-                    let note = |text: &str| terminal.borrow_mut().note(text);
                     chart::configure(&api, files, node.as_deref(), &note).await
                 }
-                Self::Prepare(it) => it.release.parts().prepare(&it.datacenter).await,
+                Self::Prepare(it) => it.run(&note).await,
                 Self::Stop(it) => it.release.parts().stop(&api).await,
             }
         })?)
+    }
+}
+
+impl Prepare {
+    async fn run(&self, log: &dyn Fn(&str)) -> Result<(), String> {
+        let release = self.release.parts();
+        if let Some(former) = &self.former_name {
+            release.check_name(former).await?;
+        }
+        release.prepare(&self.datacenter).await?;
+        let step = match self.rotation.as_deref() {
+            None => return Ok(()),
+            Some("trust") => chart::Step::Trust,
+            Some("switch") => chart::Step::Switch,
+            Some(_) => chart::Step::Finish,
+        };
+        release.rotate(step, &self.datacenter, log).await
     }
 }
 

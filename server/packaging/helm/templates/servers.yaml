@@ -1,13 +1,13 @@
-{{- $name := .Release.Name }}
-{{- $labels := include "tribune.labels" (list . "server") }}
-{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) }}
-{{- fail "The name of the release names Services too, so it must begin with a letter and have no dots" }}
+{{- $name := include "tribune.fullname" . }}
+{{- $selector := include "tribune.selector" (list . "server") }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
+{{- fail "The name of the release names Services too, so it must begin with a letter, and have at most 52 characters and no dots. Or set fullnameOverride" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-config
-  labels: {{ $labels }}
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 data:
   server.hcl: {{ include "tribune.config" . | quote }}
   own.hcl: {{ quote .Values.config }}
@@ -21,12 +21,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}-server
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 ---
 # A server that stops looks whether it is still wanted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-server
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 rules:
   - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get] }
 ---
@@ -34,6 +36,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-server
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-server }
 subjects:
   - { kind: ServiceAccount, name: {{ $name }}-server, namespace: {{ quote .Release.Namespace }} }
@@ -42,31 +45,34 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{ $labels }}
+    matchLabels: {{ $selector }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{ $labels }}
+  {{- include "tribune.metadata" (list . "server" nil) | nindent 2 }}
 spec:
   replicas: {{ .Values.servers }}
   serviceName: {{ $name }}-servers
   # No server is ready without the others.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {{ $labels }}
+    matchLabels: {{ $selector }}
   template:
-    metadata:
-      labels: {{ $labels }}
-      annotations: { tribune/config: {{ print (include "tribune.config" .) .Values.config | sha256sum | quote }} }
-    spec:
-      {{- include "tribune.pod" . | nindent 6 }}
+    {{- include "tribune.pod" (list . "server" (dict "tribune/config" (print (include "tribune.config" .) .Values.config | sha256sum) "tribune/switched" (eq (toString .Values.rotation) "switch"))) | nindent 4 }}
       serviceAccountName: {{ $name }}-server
       terminationGracePeriodSeconds: 90
+      {{- with (.Values.server).topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- end }}
+      {{- with (.Values.server).affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -75,8 +81,9 @@ spec:
               podAffinityTerm:
                 topologyKey: {{ $key }}
                 labelSelector:
-                  matchLabels: {{ $labels }}
+                  matchLabels: {{ $selector }}
             {{- end }}
+      {{- end }}
       containers:
         - name: tribune
           {{- include "tribune.container" . | nindent 10 }}
@@ -92,6 +99,9 @@ spec:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             # For `kubectl exec`.
             - { name: CONSUL_HTTP_TOKEN_FILE, value: /etc/tribune/management.token }
+            {{- range (.Values.server).extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           ports:
             - { name: https, containerPort: 8501 }
           # The next server restarts only when this one votes. There is no liveness probe: without a leader, a restart
@@ -119,6 +129,7 @@ spec:
             sources:
               - configMap: { name: {{ $name }}-config }
               - secret: { name: {{ $name }}, items: [{ key: cluster.key, path: cluster.key }] }
+              - secret: { name: {{ $name }}, items: [{ key: next.key, path: next.key }], optional: true }
               - secret: { name: {{ $name }}-tokens }
         {{- with .Values.backups.claim }}
         - name: backups

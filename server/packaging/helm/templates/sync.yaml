@@ -1,16 +1,18 @@
 {{- if .Values.sync.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "tribune.fullname" . }}
 {{- $role := printf "%s-sync" (include "tribune.global" .) }}
-{{- $labels := include "tribune.labels" (list . "sync") }}
+{{- $selector := include "tribune.selector" (list . "sync") }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}-sync
+  {{- include "tribune.metadata" (list . "sync" nil) | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ quote $role }}
+  {{- include "tribune.metadata" (list . "sync" nil) | nindent 2 }}
 rules:
   - { apiGroups: [""], resources: [services, nodes], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -21,6 +23,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ quote $role }}
+  {{- include "tribune.metadata" (list . "sync" nil) | nindent 2 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $role }} }
 subjects:
   - { kind: ServiceAccount, name: {{ $name }}-sync, namespace: {{ quote .Release.Namespace }} }
@@ -29,16 +32,13 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-sync
-  labels: {{ $labels }}
+  {{- include "tribune.metadata" (list . "sync" nil) | nindent 2 }}
 spec:
   replicas: {{ .Values.sync.replicas }}
   selector:
-    matchLabels: {{ $labels }}
+    matchLabels: {{ $selector }}
   template:
-    metadata:
-      labels: {{ $labels }}
-    spec:
-      {{- include "tribune.pod" . | nindent 6 }}
+    {{- include "tribune.pod" (list . "sync" (dict "tribune/rotation" (.Values.rotation | default ""))) | nindent 4 }}
       serviceAccountName: {{ $name }}-sync
       containers:
         - name: sync
@@ -48,6 +48,12 @@ spec:
             - kubernetes
             - -cluster={{ .Values.sync.cluster }}
             - -only-annotated={{ .Values.sync.onlyAnnotated }}
+            - -listen=0.0.0.0:8080
+            {{- range $key, $flag := dict "addK8SNamespaceSuffix" "add-k8s-namespace-suffix" "k8sTag" "k8s-tag" "nodePortSyncType" "node-port-sync-type" "syncLoadBalancerEndpoints" "sync-load-balancer-endpoints" }}
+            {{- if hasKey $.Values.sync $key }}
+            - {{ printf "-%s=%v" $flag (get $.Values.sync $key) | quote }}
+            {{- end }}
+            {{- end }}
             {{- range .Values.sync.allowNamespaces }}
             - {{ print "-allow-namespace=" . | quote }}
             {{- end }}
@@ -56,6 +62,12 @@ spec:
             {{- end }}
           env:
             {{- include "tribune.client" (list . "sync") | nindent 12 }}
+          # A restart does not end an outage of either side, and Kubernetes delays restarts that follow within ten minutes.
+          livenessProbe:
+            httpGet: { port: 8080, path: /health }
+            periodSeconds: 30
+            timeoutSeconds: 10
+            failureThreshold: 22
           resources: {{ toJson .Values.sync.resources }}
           volumeMounts:
             - { name: files, mountPath: /etc/tribune, readOnly: true }

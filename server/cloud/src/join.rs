@@ -124,7 +124,7 @@ impl fmt::Debug for Provider {
 
 const LOOKUP_MAX: Duration = Duration::from_secs(30);
 
-/// A provider that has more pages of results is refused.
+/// Further pages of results are not read.
 const PAGES_MAX: usize = 100;
 
 #[test]

@@ -23,6 +23,12 @@ fn agents_join_by_tags_pods_and_srv_records() {
 }
 
 #[test]
+#[ignore = "needs root, and moto in target/moto: use .ci/run processes"]
+fn credentials_and_endpoints_of_aws_are_those_of_boto3() {
+    run("clouds/sdk.py", "moto");
+}
+
+#[test]
 #[ignore = "needs root and Python: use .ci/run processes"]
 fn the_sync_follows_kubernetes_through_failures() {
     run("clouds/sync.py", "moto");

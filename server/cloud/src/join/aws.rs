@@ -1,7 +1,9 @@
 //! `provider=aws`: the running EC2 instances that have a tag.
 
 mod credentials;
+mod metadata;
 mod request;
+mod settings;
 
 use std::time::Duration;
 
@@ -9,10 +11,11 @@ use roxmltree::Document;
 use tribune_base::rng::Rng;
 use tribune_io::{clock, entropy};
 
-use self::credentials::{Credentials, Metadata};
-use self::request::{below, endpoint, form, send, sign, text};
+use self::credentials::Credentials;
+use self::metadata::Metadata;
+use self::request::{below, form, send, sign, text};
+use self::settings::Settings;
 use super::{PAGES_MAX, Provider};
-use crate::variable;
 
 pub(super) const KEYS: [&str; 7] = [
     "region",
@@ -42,22 +45,24 @@ pub(super) fn check(provider: &Provider) -> Result<(), String> {
 }
 
 pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String> {
-    let mut metadata = Metadata::default();
+    let settings = &Settings::load();
+    let mut metadata = Metadata::new(settings);
     let named = provider.get("region").map(str::to_owned);
-    let region =
-        match named.or_else(|| variable("AWS_REGION")).or_else(|| variable("AWS_DEFAULT_REGION")) {
-            Some(region) => region,
-            None => metadata.get("placement/region").await.map_err(|it| {
-                format!("the region is unknown, so set region= or AWS_REGION. {it}")
-            })?,
-        };
+    let region = match named.or_else(|| settings.region()) {
+        Some(region) => region,
+        None => metadata
+            .get("placement/region")
+            .await
+            .map_err(|it| format!("the region is unknown, so set region= or AWS_REGION. {it}"))?,
+    };
     check_region(&region)?;
-    let credentials = Credentials::find(provider, &region, &mut metadata).await?;
-    let url = endpoint(provider.get("endpoint"), "ec2", &region);
+    let credentials = Credentials::find(provider, settings, &region, &mut metadata).await?;
+    let url = settings.endpoint(provider.get("endpoint"), "ec2", &region);
     let [key, value] = ["tag_key", "tag_value"].map(|it| provider.get(it).unwrap_or_default());
     let (tag, path) = (format!("tag:{key}"), address_path(provider).unwrap_or_default());
     let (mut found, mut count, mut next) = (Vec::new(), 0, String::new());
     for _ in 0..PAGES_MAX {
+        // EC2 may filter after it has made a page, so `MaxResults` would cost many requests in a large account.
         let body = form(&[
             ("Action", "DescribeInstances"),
             ("Version", "2016-11-15"),
@@ -65,10 +70,9 @@ pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String
             ("Filter.1.Value.1", value),
             ("Filter.2.Name", "instance-state-name"),
             ("Filter.2.Value.1", "running"),
-            ("MaxResults", "100"),
             ("NextToken", &next),
         ]);
-        let page = describe(&url, &body, &region, &credentials).await?;
+        let page = describe(settings, &url, &body, &region, &credentials).await?;
         let page =
             Document::parse(&page).map_err(|it| format!("{url} answers with invalid XML: {it}"))?;
         for instance in
@@ -80,22 +84,20 @@ pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String
         }
         next = text(page.root_element(), "nextToken").unwrap_or_default();
         if next.is_empty() {
-            return match (found.is_empty(), count) {
-                (false, _) => Ok(found),
-                (true, 0) => {
-                    Err(format!("no running instance in {region} has the tag {key}={value}"))
-                }
-                (true, _) => {
-                    Err(format!("none of the {count} instances has an address of this addr_type"))
-                }
-            };
+            break;
         }
     }
-    Err("too many instances have the tag".to_owned())
+    match count {
+        _ if !found.is_empty() => Ok(found),
+        _ if !next.is_empty() => Err(format!("the first {PAGES_MAX} pages have no address")),
+        0 => Err(format!("no running instance in {region} has the tag {key}={value}")),
+        _ => Err(format!("none of the {count} instances has an address of this addr_type")),
+    }
 }
 
 /// Returns a page of instances. Many machines that start together are throttled, so their pauses are random.
 async fn describe(
+    settings: &Settings,
     url: &str,
     body: &str,
     region: &str,
@@ -105,7 +107,7 @@ async fn describe(
     let mut pauses = [250, 500, 1_000, 2_000].map(Duration::from_millis).into_iter();
     loop {
         let headers = sign(url, body, region, credentials, clock::wall())?;
-        let refusal = match send("POST", url, headers, body).await {
+        let refusal = match send(settings, "POST", url, headers, body).await {
             Ok(page) => return Ok(page),
             Err(refusal) => refusal,
         };

@@ -1,4 +1,4 @@
-//! Requests to AWS: their addresses, their signatures, and their responses.
+//! Requests to AWS: their signatures and their responses.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use tribune_io::fetch::Request;
 use tribune_io::tls::Connector;
 
 use super::credentials::Credentials;
-use crate::variable;
+use super::settings::Settings;
+use crate::read;
 
 pub(super) type Headers = Vec<(String, String)>;
 
@@ -52,17 +53,6 @@ impl Refusal {
     }
 }
 
-/// The URL of a service, unless a setting or a variable names another.
-pub(super) fn endpoint(setting: Option<&str>, service: &str, region: &str) -> String {
-    let own = || variable(&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()));
-    match setting.map(str::to_owned).or_else(own).or_else(|| variable("AWS_ENDPOINT_URL")) {
-        Some(url) if url.contains("://") => url,
-        Some(host) => format!("https://{host}"),
-        None if region.starts_with("cn-") => format!("https://{service}.{region}.amazonaws.com.cn"),
-        None => format!("https://{service}.{region}.amazonaws.com"),
-    }
-}
-
 /// Encodes the parameters that have a value, in the same way as the libraries of AWS.
 pub(super) fn form(parameters: &[(&str, &str)]) -> String {
     const ESCAPED: &AsciiSet =
@@ -77,6 +67,7 @@ pub(super) fn form(parameters: &[(&str, &str)]) -> String {
 
 /// Returns the body of a response with the status 200. A `POST` has a [form] as its body.
 pub(super) async fn send(
+    settings: &Settings,
     method: &str,
     url: &str,
     mut headers: Headers,
@@ -95,11 +86,19 @@ pub(super) async fn send(
         body_max: BODY_MAX,
         ..Request::default()
     };
-    let response =
-        request.send(&Connector::default(), if is_post { SERVICE_MAX } else { LOCAL_MAX }).await;
+    let response = async {
+        let (connector, limit) = if is_post {
+            (connector(settings)?, SERVICE_MAX)
+        } else {
+            (Connector::default(), LOCAL_MAX)
+        };
+        let response = request.send(&connector, limit).await.map_err(|it| it.reason)?;
+        let too_long = || format!("the answer has more than {} MiB", BODY_MAX >> 20);
+        Some(response).filter(|it| it.body.len() < BODY_MAX).ok_or_else(too_long)
+    };
     let host = url.parse::<Uri>().ok().and_then(|it| it.host().map(str::to_owned));
     let host = host.unwrap_or_else(|| "the endpoint".to_owned());
-    match response {
+    match response.await {
         Ok(response) if response.status == 200 => Ok(response.body),
         Ok(response) => {
             let document = Document::parse(&response.body).ok();
@@ -109,10 +108,17 @@ pub(super) async fn send(
                 ["Code", "Message"].map(|it| find(it).unwrap_or_default().to_owned());
             Err(Refusal { host, status: Some(response.status.as_u16()), code, message })
         }
-        Err(error) => {
-            Err(Refusal { host, status: None, code: String::new(), message: error.reason })
-        }
+        Err(message) => Err(Refusal { host, status: None, code: String::new(), message }),
     }
+}
+
+fn connector(settings: &Settings) -> Result<Connector, String> {
+    let bundle = settings.get("ca_bundle").map(|it| Connector::from_pem(Some(&read(it)?), None));
+    Ok(bundle
+        .transpose()
+        .map_err(|it| format!("AWS_CA_BUNDLE: {it}"))?
+        .unwrap_or_default()
+        .with_proxy())
 }
 
 /// The headers of a `POST` to EC2, with a signature of version 4.
@@ -170,4 +176,4 @@ fn hex(bytes: &[u8]) -> String {
 const SERVICE_MAX: Duration = Duration::from_secs(10);
 const LOCAL_MAX: Duration = Duration::from_secs(2);
 
-const BODY_MAX: usize = 16 << 20;
+const BODY_MAX: usize = 64 << 20;

@@ -61,6 +61,13 @@ impl CallPolicy {
     }
 }
 
+/// A warning, if an entry or one of its routes has a timeout at which grpcio 1.86 fails each call at once.
+pub(crate) fn check_timeouts(entry: &Value, routes: &[CallPolicy]) -> Option<String> {
+    let mut all = routes.iter().filter_map(|it| it.timeout).chain(timeout(entry));
+    let warning = "a RequestTimeout of 2s or less can fail all calls of gRPC for Python, which ends it up to 2s early";
+    all.any(|it| it <= Duration::from_secs(2)).then(|| warning.to_owned())
+}
+
 fn timeout(fields: &Value) -> Option<Duration> {
     json::duration(&fields["RequestTimeout"]).ok().filter(|it| !it.is_zero())
 }

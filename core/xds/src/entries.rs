@@ -8,7 +8,7 @@ use tribune_api::http::{Method, Request};
 use tribune_api::plan::{self, Caller, Context, Plan};
 use tribune_base::json::items;
 
-use crate::call_policy::CallPolicy;
+use crate::call_policy::{CallPolicy, check_timeouts};
 use crate::request::shortened;
 use crate::source::{Selection, Source};
 
@@ -69,6 +69,7 @@ impl Entry {
             }
         }
         let call_policies = CallPolicy::of_router(&fields, &mut problems);
+        problems.extend(check_timeouts(&fields, &call_policies));
         let name = text(&fields, "Name");
         let problems = problems.iter().map(|it| shortened(&format!("{kind}/{name}: {it}")));
         Self { problems: problems.collect(), invalid_subsets, call_policies, fields }

@@ -327,6 +327,8 @@ fn what_a_route_asks_for_in_vain_is_named() {
         (to(json!({ "Service": "Web", "NumRetries": 4, "RetryOn": ["unavailable"] })), ""),
         (by(json!({ "PathExact": "/a.B/C" })), ""),
         (to(json!({ "Service": "db" })), "route 1: Service is not applied"),
+        (to(json!({ "RequestTimeout": "3s" })), ""),
+        (to(json!({ "RequestTimeout": "1s" })), "gRPC for Python"),
         (to(json!({ "NumRetries": 2 })), "without RetryOn"),
         (to(json!({ "NumRetries": 9, "RetryOn": ["internal"] })), "from 1 to 4"),
         (to(json!({ "RetryOn": ["5xx"] })), "RetryOn [\"5xx\"] is not applied"),

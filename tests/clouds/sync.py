@@ -59,12 +59,13 @@ def api(it):
 servers = secure_servers('-hcl=mass_failure { action = "keep" }', *(f"-retry-join=127.0.1.{n}" for n in (1, 2, 3)))
 agent("c1", "127.0.0.1", "-retry-join=127.0.1.1", f"-join-token={tribune('join-token', 'create')}",
       f'-hcl=acl {{ tokens {{ dns = "{new_token("-templated-policy=builtin/dns")}" }} }}')
-tribune("acl", "policy", "create", "-name=sync", """-rules=
+RULES = """-rules=
     service_prefix "" { policy = "write" }
     service "secret" { policy = "read" }
     node "kubernetes-prod" { policy = "write" }
     session "kubernetes-prod" { policy = "write" }
-    key "tribune/sync/kubernetes-prod" { policy = "write" }""")
+    key "tribune/sync/kubernetes-prod" { policy = "write" }"""
+tribune("acl", "policy", "create", "-name=sync", RULES)
 os.environ["CONSUL_HTTP_ADDR"] = "127.0.0.1:8500"
 token = new_token("-policy-name=sync", "-http-addr=127.0.1.1:8500")
 os.chmod(write("plugin", """#!/bin/sh
@@ -131,6 +132,15 @@ eventually("both are added", lambda: found("db-shop") == found("safe") == {9})
 service("vault", name="renamed")
 eventually("the name changes", lambda: found("renamed") == {9} and not found("safe"))
 
+print("it does not say that it follows while it cannot correct an instance")
+for access, text in ("read", "refuse to change some outdated"), ("deny", "may not read some instances"):
+    tribune("acl", "policy", "update", "-name=sync", f'{RULES} service "db-shop" {{ policy = "{access}" }}')
+    pods("db", {})
+    status(2, text)
+    tribune("acl", "policy", "update", "-name=sync", RULES)
+    pods("db", {9})
+    status(0, "following")
+
 print("an outage of Kubernetes removes nothing")
 is_down = True
 status(2, "waiting: Kubernetes")
@@ -182,6 +192,22 @@ write("sync.token", new_token("-policy-name=sync"))
 tribune("acl", "token", "delete", f"-id={get(f'acl/token/self?token={token}')[0]['AccessorID']}")
 follows({1, 11})
 status(0, "following")
+
+print("under a rate limit, it keeps its lock, and says that it is behind")
+agent("c2", "127.0.0.2", "-retry-join=127.0.1.1", f"-join-token={tribune('join-token', 'create')}",
+      '-hcl=limits { per_token { mode = "enforcing"  write_rate = 1 } }')
+eventually("c2 answers", lambda: tribune("kv", "get", "-http-addr=127.0.0.2:8500", "a"))
+first.send_signal(signal.SIGSTOP)
+limited = start("limited", *command, "-http-addr=127.0.0.2:8500")
+eventually("it takes over", lambda: "follows Kubernetes" in read("limited.log"))
+for n in range(3):
+    pods(f"big{n}", range(250))
+    service(f"big{n}")
+status(2, "more slowly")
+status(0, "following")
+assert len(get("catalog/service/big2-shop")[0]) == 250 and "starts again" not in read("limited.log").split("follows", 1)[1]
+limited.terminate()
+first.send_signal(signal.SIGCONT)
 
 print("the loss of the leader")
 leader = next(it.split()[0] for it in tribune("operator", "raft", "list-peers").splitlines() if " leader " in it)

@@ -106,6 +106,11 @@ impl Mirror {
         self.queue.iter().chain(&self.served).any(|it| it.since + LAG_MAX < now)
     }
 
+    /// Whether the catalog has outdated instances, whose changes the servers refuse.
+    pub fn is_blocked(&self) -> bool {
+        self.refusals.values().any(|it| it.was_blocked)
+    }
+
     /// Returns the next step.
     pub fn poll(&mut self, now: Instant) -> Step {
         if !self.source.is_complete() {

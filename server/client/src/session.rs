@@ -94,6 +94,11 @@ impl Session {
         self.renewed.get().elapsed() < self.ttl
     }
 
+    /// Whether [`keep_alive`](Self::keep_alive) is waiting for a renewal.
+    pub fn is_renewal_due(&self) -> bool {
+        self.ttl / 3 <= self.renewed.get().elapsed()
+    }
+
     pub async fn destroy(&self) -> Result<(), RequestError> {
         self.put("destroy").await?.ok().map(drop)
     }

@@ -70,6 +70,8 @@ struct Term<'a> {
     start: Instant,
     /// The value of the lock.
     stored: RefCell<Status>,
+    is_storing: Cell<bool>,
+    has_hidden_rows: Cell<bool>,
     changed: Notify,
 }
 
@@ -150,6 +152,8 @@ impl Sync<'_> {
             mirror,
             start: Instant::now(),
             stored: Status::starting().into(),
+            is_storing: Cell::new(false),
+            has_hidden_rows: Cell::new(false),
             changed: Notify::new(),
         };
         tokio::select! {
@@ -224,9 +228,14 @@ impl Term<'_> {
                 Step::Read => {
                     let (services, checks) =
                         (read("/v1/catalog/node-services").await?, read("/v1/health/node").await?);
+                    self.has_hidden_rows.set(services.is_filtered || checks.is_filtered);
                     self.mirror.borrow_mut().on_rows(&services.body, &checks.body)?;
                 }
                 Step::Write(body) => {
+                    // Under a rate limit, transactions would leave no writes for the session and the status.
+                    while self.session.is_renewal_due() || self.is_storing.get() {
+                        sleep(PAUSE / 100).await;
+                    }
                     let reply =
                         ask(api, &Method::PUT, "/v1/txn", &[], &body).await.map_err(LockLost)?;
                     self.mirror.borrow_mut().on_response(self.now(), reply.status, &reply.body)?;
@@ -264,16 +273,21 @@ impl Term<'_> {
     async fn publish(&self) -> Infallible {
         let mut logged = BTreeSet::new();
         loop {
-            let status = Status::of(&self.mirror.borrow(), self.now());
+            let status = Status::of(&self.mirror.borrow(), self.has_hidden_rows.get(), self.now());
             self.sync.is_working.set(self.mirror.borrow().source.error().is_none());
             let lines: BTreeSet<_> = status.lines().collect();
             lines.difference(&logged).for_each(|it| (self.sync.log)(it));
             logged = lines;
-            let is_new = status != *self.stored.borrow();
-            if is_new && self.sync.store(self.session, &status).await == Ok(true) {
-                self.stored.replace(status);
+            if status != *self.stored.borrow() {
+                self.is_storing.set(true);
+                let result = self.sync.store(self.session, &status).await;
+                self.is_storing.set(false);
+                match result {
+                    Ok(true) => *self.stored.borrow_mut() = status,
+                    Ok(false) | Err(_) => sleep(self.sync.api.retry_after()).await,
+                }
             }
-            sleep((PAUSE / 2).max(self.sync.api.retry_after())).await;
+            sleep(PAUSE / 2).await;
         }
     }
 }

@@ -49,19 +49,20 @@ impl Status {
         Self { obstacle: "the first lists are not complete".to_owned(), problems: Vec::new() }
     }
 
-    pub(super) fn of(mirror: &Mirror, now: Instant) -> Self {
+    pub(super) fn of(mirror: &Mirror, has_hidden_rows: bool, now: Instant) -> Self {
+        let obstacle = match mirror.source.error() {
+            Some(error) => error,
+            None if !mirror.source.is_complete() => return Self::starting(),
+            None if has_hidden_rows => {
+                "its token may not read some instances of the node, so they stay as they are"
+            }
+            None if mirror.is_blocked() => "the servers refuse to change some outdated instances",
+            None if mirror.is_behind(now) => "Tribune takes the changes more slowly than they come",
+            None => "",
+        };
         let problems =
             mirror.problems().map(|(service, text)| Problem { service, text: text.to_owned() });
-        match mirror.source.error() {
-            None if !mirror.source.is_complete() => Self::starting(),
-            error => Self {
-                obstacle: error
-                    .or_else(|| mirror.is_behind(now).then_some(BEHIND))
-                    .unwrap_or_default()
-                    .to_owned(),
-                problems: problems.take(200).collect(),
-            },
-        }
+        Self { obstacle: obstacle.to_owned(), problems: problems.take(200).collect() }
     }
 
     pub(super) fn parse(value: &[u8]) -> Self {
@@ -106,5 +107,3 @@ pub async fn reports(api: &ApiClient) -> Result<Vec<Report>, String> {
     }
     Ok(reports)
 }
-
-const BEHIND: &str = "Tribune takes the changes more slowly than they come";

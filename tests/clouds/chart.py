@@ -255,7 +255,9 @@ def xds():
 def rotation():
     assert "The Helm chart manages this key" in attempt(BINARY, "cluster-key", "rotate", f"-token={token}")[1]
     refuses("rotation=switch", "first set rotation=trust")
-    gossip_keys = lambda: {key for it in get("operator/keyring")[0] for key in it["Keys"]}
+    # The list fails until gossip has the new addresses of restarted servers.
+    listed = lambda: eventually("all members answer", lambda: admin("keyring", "-list"), 180, 1)
+    gossip_keys = lambda: {it for it in listed().split() if it.endswith("=")}
     old_tokens = [secret("tribune-tokens", f"{it}.token") for it in ("management", "dns", "sync")]
     old_gossip, old_trust = gossip_keys(), write("old.pem", read("ca.pem"))
     with meanwhile(writes_at_service, writes_at_agent, lookups_at_service, departures_of_pods):

@@ -60,7 +60,7 @@ tolerations: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
-# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to "". Null works too, but not in the values of a parent chart.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 8500

@@ -63,7 +63,7 @@ impl Release {
         Ok(())
     }
 
-    /// The ids of the CAs in the ConfigMap.
+    /// The ids of the CAs in the `ConfigMap`.
     async fn authorities(&self) -> Result<Option<String>, String> {
         let map = self.find("configmaps", "-ca").await?.unwrap_or_default();
         Ok(map["metadata"]["annotations"][AUTHORITY].as_str().map(str::to_owned))

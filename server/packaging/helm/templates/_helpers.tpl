@@ -2,7 +2,7 @@
 
 {{/* The beginning of all names. A dependency adds its own name, unless it was installed without it. */}}
 {{- define "tribune.fullname" -}}
-{{- $own := .Values.nameOverride | default .Chart.Name }}
+{{- $own := .Values.nameOverride | default .Chart.Name | lower }}
 {{- $name := .Release.Name }}
 {{- if and (or .Values.nameOverride (contains "/charts/" .Template.BasePath)) (ne $own $name) }}
 {{- if not (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-ca") | dig "metadata" "annotations" "tribune/authority" "") }}
@@ -35,7 +35,12 @@ annotations: {{ include "tribune.strings" (list $root.Values.commonAnnotations (
 {{/* Merges a list of maps, of which the last one wins. `--set` makes numbers and booleans, which Kubernetes refuses. */}}
 {{- define "tribune.strings" -}}
 {{- $all := dict }}
-{{- range . }}{{ range $key, $value := . }}{{ $_ := set $all $key (toString $value) }}{{ end }}{{ end }}
+{{- range . }}
+{{- range $key, $value := . }}
+{{- $_ := set $all $key (kindIs "string" $value | ternary $value (toJson $value)) }}
+{{- if kindIs "invalid" $value }}{{ $_ = unset $all $key }}{{ end }}
+{{- end }}
+{{- end }}
 {{- toJson $all }}
 {{- end }}
 
@@ -55,7 +60,12 @@ spec:
   {{- with $values.priorityClassName }}
   priorityClassName: {{ quote . }}
   {{- end }}
-  securityContext: {{ $values.podSecurityContext | default $restricted | toJson }}
+  securityContext:
+    {{- range $key, $value := $values.podSecurityContext | default $restricted }}
+    {{- if ne (toJson $value) `""` }}
+    {{ $key }}: {{ toJson $value }}
+    {{- end }}
+    {{- end }}
 {{- end }}
 
 {{- define "tribune.container" -}}

@@ -47,7 +47,7 @@ spec:
             - sync
             - kubernetes
             - -cluster={{ .Values.sync.cluster }}
-            - -only-annotated={{ .Values.sync.onlyAnnotated }}
+            - -only-annotated={{ .Values.sync.onlyAnnotated | default false }}
             - -listen=0.0.0.0:8080
             {{- range $key, $flag := dict "addK8SNamespaceSuffix" "add-k8s-namespace-suffix" "k8sTag" "k8s-tag" "nodePortSyncType" "node-port-sync-type" "syncLoadBalancerEndpoints" "sync-load-balancer-endpoints" }}
             {{- if hasKey $.Values.sync $key }}

@@ -107,7 +107,7 @@ def keys(name: str) -> str:
 def sources() -> Iterator[tuple[str, Environment]]:
     """Each environment, with the access key that it must lead to."""
     role, jwt = "arn:aws:iam::123456789012:role/a", write("jwt", "the-jwt")
-    process = f'credential_process = cat "{write("a file", json.dumps(credential("process")))}"'
+    process = f'credential_process = cat "{write("a #1", json.dumps(credential("process")))}"'
     config, shared = f"[default]|{keys('config')}", f"[default]|{keys('shared')}"
     container = {"CONTAINER_CREDENTIALS_FULL_URI": f"{MACHINE}/container"}
     yield "instance", environment()

@@ -53,7 +53,8 @@ pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String
         None => metadata
             .get("placement/region")
             .await
-            .map_err(|it| format!("the region is unknown, so set region= or AWS_REGION. {it}"))?,
+            .map_err(|it| { let profile = settings.profile_name();
+format!("the region is unknown, so set region= or AWS_REGION. No file has a profile {profile} with a region. {it}") })?,
     };
     check_region(&region)?;
     let credentials = Credentials::find(provider, settings, &region, &mut metadata).await?;

@@ -105,6 +105,7 @@ fn section(text: &str, name: &str) -> Option<Section> {
         {
             let key = key.trim().to_lowercase();
             let end = [" #", " ;", "\t#", "\t;"].iter().filter_map(|it| value.find(it)).min();
+            let end = end.filter(|it| value[..*it].matches('"').count().is_multiple_of(2));
             let value = value[..end.unwrap_or(value.len())].trim();
             let value = if value.contains(' ') { value } else { value.trim_matches('"') };
             if indent <= outer.1 {

@@ -118,7 +118,8 @@ impl Catalog {
     /// A line for each instance: its name, its address and its health.
     pub(crate) fn lines(&self) -> Vec<String> {
         let line = |(row, check): &(Value, Option<Value>)| {
-            let status = check.as_ref().map_or(&Value::Null, |it| &it["Status"]);
+            let check = self.maintenance.get(row["ID"].as_str().unwrap()).or(check.as_ref());
+            let status = check.map_or(&Value::Null, |it| &it["Status"]);
             format!("{} {}:{} {status}", row["Service"], row["Address"], row["Port"])
                 .replace('"', "")
         };

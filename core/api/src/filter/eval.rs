@@ -30,6 +30,25 @@ impl Expression {
         }
     }
 
+    /// Whether the known fields of `row` suffice to give the expression this `result`.
+    pub(super) fn is_certainly(
+        &self,
+        result: bool,
+        row: &dyn Row,
+        is_unknown: &dyn Fn(&str) -> bool,
+    ) -> bool {
+        let agrees = |it: &Self| it.is_certainly(result, row, is_unknown);
+        match (self, result) {
+            (Self::Or(operands), true) | (Self::And(operands), false) => {
+                operands.iter().any(agrees)
+            }
+            (Self::Or(operands) | Self::And(operands), _) => operands.iter().all(agrees),
+            (Self::Not(operand), _) => operand.is_certainly(!result, row, is_unknown),
+            (Self::Match { selector, .. }, _) if is_unknown(&selector.join(".")) => false,
+            _ => self.holds(row, &Steps::unlimited()) == Some(result),
+        }
+    }
+
     /// Checks the fields and operators with a row of the same type.
     pub(super) fn check(&self, sample: &dyn Row) -> Result<(), FilterError> {
         match self {

@@ -141,14 +141,14 @@ impl Filter {
         self.expression.check(sample)
     }
 
-    /// Whether a row fulfils the condition.
-    pub(crate) fn accepts(&self, row: &dyn Row) -> bool {
-        self.accepts_within(row, &Steps::unlimited())
-    }
-
-    /// The same for one of many rows. Once the steps exceed their limit, no row is accepted.
+    /// Whether a row fulfils the condition. Once the steps exceed their limit, no row is accepted.
     pub(crate) fn accepts_within(&self, row: &dyn Row, steps: &Steps) -> bool {
         self.expression.holds(row, steps) == Some(true)
+    }
+
+    /// Whether the known fields of a row suffice to fulfil the condition.
+    pub(crate) fn accepts_despite(&self, row: &dyn Row, is_unknown: &dyn Fn(&str) -> bool) -> bool {
+        self.expression.is_certainly(true, row, is_unknown)
     }
 }
 

@@ -80,7 +80,7 @@ fn expressions_select_a_service() {
     for (text, want) in cases {
         let filter = Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(filter.check(Rows::Services), Ok(()), "{text}");
-        assert_eq!(filter.accepts(&service()), want, "{text}");
+        assert_eq!(filter.accepts_within(&service(), &Steps::unlimited()), want, "{text}");
     }
 }
 
@@ -102,7 +102,7 @@ fn one_matching_check_is_enough() {
     for (text, want) in cases {
         let filter = Filter::parse(text).unwrap();
         assert_eq!(filter.check(Rows::HealthInstances), Ok(()), "{text}");
-        assert_eq!(filter.accepts(&row), want, "{text}");
+        assert_eq!(filter.accepts_within(&row, &Steps::unlimited()), want, "{text}");
     }
 }
 
@@ -125,7 +125,7 @@ fn an_instance_has_the_field_names_of_its_json() {
     ] {
         let filter = Filter::parse(text).unwrap();
         assert_eq!(filter.check(Rows::Instances), Ok(()), "{text}");
-        assert!(filter.accepts(&row), "{text}");
+        assert!(filter.accepts_within(&row, &Steps::unlimited()), "{text}");
     }
     for text in ["Service == web", "Meta.os == linux", "ServiceService == web", "Name == n1"] {
         assert!(Filter::parse(text).unwrap().check(Rows::Instances).is_err(), "{text}");
@@ -189,7 +189,7 @@ proptest::proptest! {
     fn any_text_is_a_filter_or_an_error(text in "[A-Za-z.=!\"`\\\\ \\[\\]()0-9ü-]{0,40}") {
         if let Ok(filter) = Filter::parse(&text) {
             let _ = filter.check(Rows::Services);
-            filter.accepts(&service());
+            filter.accepts_within(&service(), &Steps::unlimited());
         }
     }
 }

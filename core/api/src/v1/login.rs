@@ -150,6 +150,7 @@ impl Server<'_> {
             links.retain(|it| state.acl_row_named(kind, &it.name).is_some());
         }
         if grants == Grants::default() {
+            claims.require_all().map_err(Error::Denied)?;
             let client = claims.person().map_or("this credential", |it| &it.name);
             return Err(Error::Denied(format!("no binding rule grants anything to {client}")));
         }

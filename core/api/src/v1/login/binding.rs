@@ -70,7 +70,7 @@ impl Claims {
         }
         let filter = Filter::parse(&rule.selector)?;
         filter.check_with(self)?;
-        Ok(filter.accepts(self))
+        Ok(filter.accepts_despite(self, &|it| self.withheld.contains_key(it)))
     }
 
     fn bind(
@@ -113,6 +113,7 @@ impl Claims {
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (name, rest) = part.split_once('}').ok_or("invalid BindName: a } is missing")?;
+            self.require_known(name.trim())?;
             let unknown = || format!("invalid BindName: unknown variable accessed: {name}");
             out += &self.values.get(name.trim()).ok_or_else(unknown)?.to_ascii_lowercase();
             out += rest;

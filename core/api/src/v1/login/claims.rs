@@ -16,6 +16,8 @@ pub struct Claims {
     pub(super) lists: BTreeMap<String, Vec<String>>,
     /// The names of the values that the credential has. `None`: it is not a JWT.
     present: Option<Vec<String>>,
+    /// The fields whose claims the issuer has left out for their length, each with its claim.
+    pub(super) withheld: BTreeMap<String, String>,
     pub(super) person: Option<Person>,
 }
 
@@ -39,6 +41,17 @@ impl Claims {
         let values = [("namespace", namespace), ("name", name), ("uid", uid)];
         let values = values.map(|(name, it)| (format!("serviceaccount.{name}"), it.to_owned()));
         Self { values: values.into(), ..Self::default() }
+    }
+
+    pub(super) fn require_all(&self) -> Result<(), String> {
+        self.withheld.keys().try_for_each(|it| self.require_known(it))
+    }
+
+    pub(super) fn require_known(&self, field: &str) -> Result<(), String> {
+        let Some(claim) = self.withheld.get(field) else { return Ok(()) };
+        Err(format!(
+            "the issuer withholds the claim {claim:?}, perhaps because it is too long (_claim_names)"
+        ))
     }
 }
 
@@ -89,7 +102,8 @@ impl ClaimRules {
     /// Applies the mappings. A missing claim is empty, and is no key of `value`.
     pub(super) fn map(&self, payload: &Value) -> Result<Claims, String> {
         let find = |claim: &str| find(payload, claim);
-        let present = self.values.iter().filter(|(claim, _)| !find(claim).is_null());
+        let present =
+            self.values.iter().filter(|(it, _)| !find(it).is_null() || is_withheld(payload, it));
         let present = Some(present.map(|(_, name)| name.clone()).collect());
         let mut claims = Claims { present, ..Claims::default() };
         for (claim, name) in &self.values {
@@ -98,6 +112,12 @@ impl ClaimRules {
         for (claim, name) in &self.lists {
             let list = elements(find(claim)).iter().map(|it| text(claim, it));
             claims.lists.insert(format!("list.{name}"), list.collect::<Result<_, _>>()?);
+        }
+        for (kind, mappings) in [("value", &self.values), ("list", &self.lists)] {
+            let withheld = mappings.iter().filter(|(claim, _)| is_withheld(payload, claim));
+            claims
+                .withheld
+                .extend(withheld.map(|(claim, name)| (format!("{kind}.{name}"), claim.clone())));
         }
         Ok(claims)
     }
@@ -127,6 +147,12 @@ impl ClaimRules {
 pub(super) fn find<'a>(payload: &'a Value, claim: &str) -> &'a Value {
     let found = if claim.starts_with('/') { payload.pointer(claim) } else { payload.get(claim) };
     found.unwrap_or(&Value::Null)
+}
+
+/// Whether the payload only says where a claim is. Entra ID does this for a user with more than 200 groups.
+fn is_withheld(payload: &Value, claim: &str) -> bool {
+    let top = claim.strip_prefix('/').and_then(|it| it.split('/').next()).unwrap_or(claim);
+    find(payload, claim).is_null() && !payload["_claim_names"][top].is_null()
 }
 
 /// A single value counts as a list with one element.

@@ -299,12 +299,9 @@ impl Exchange {
 
     /// Whether the ID token lacks a name or a mapped claim, which many providers give only at their `UserInfo` endpoint.
     pub fn needs_user_info(&self, payload: &Value) -> bool {
-        name(payload).is_none() || self.missing_claims(payload).next().is_some()
-    }
-
-    fn missing_claims(&self, payload: &Value) -> impl Iterator<Item = &String> {
         let ClaimRules { values, lists, .. } = &self.client.rules;
-        values.keys().chain(lists.keys()).filter(|it| find(payload, it).is_null())
+        name(payload).is_none()
+            || values.keys().chain(lists.keys()).any(|it| find(payload, it).is_null())
     }
 
     /// The claims of a [checked](Self::check) ID token. Those of `user_info` fill its gaps.
@@ -321,19 +318,11 @@ impl Exchange {
                 payload[claim] = value.clone();
             }
         }
-        // Entra ID does this for a user with more than 200 groups. To a selector, the user would be in no group.
-        let is_elsewhere = |claim: &&String| {
-            let top = claim.strip_prefix('/').and_then(|it| it.split('/').next()).unwrap_or(claim);
-            !payload["_claim_names"][top].is_null()
-        };
-        if let Some(claim) = self.missing_claims(&payload).find(is_elsewhere) {
-            return Err(format!(
-                "the provider withholds the claim {claim:?}, perhaps because it is too long (_claim_names)"
-            ));
-        }
         let subject = payload["sub"].as_str().unwrap_or_default();
         let name = name(&payload).unwrap_or(subject).chars().filter(|it| !it.is_control());
         let mut claims = self.client.rules.map(&payload)?;
+        // A person can read the cause, and would not understand a token that lacks some permissions.
+        claims.require_all()?;
         claims.person =
             Some(Person { name: name.take(NAME_LEN_MAX).collect(), subject: subject.to_owned() });
         Ok(claims)

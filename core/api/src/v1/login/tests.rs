@@ -120,3 +120,25 @@ fn matching_rules_grant_each_name_once_and_claims_cannot_inject_one() {
         assert!(services(subject).is_err(), "{subject}");
     }
 }
+
+#[test]
+fn no_grant_depends_on_a_claim_that_the_issuer_withholds() {
+    let claims =
+        check("", r#"iat = 999 sub = "web" _claim_names { groups = "s" a = "s" }"#).unwrap();
+    let count = |name, selector| {
+        claims.grants(&[&rule("service", name, selector)], "dc1").map(|it| it.services.len())
+    };
+    for (selector, want) in [
+        ("guests not in list.groups", 0),
+        ("list.groups is empty", 0),
+        ("value.b != x and value.app == web", 0),
+        ("b not in value", 0),
+        ("not (guests in list.groups or value.app == db)", 0),
+        ("not (guests in list.groups and value.app == db)", 1),
+        ("admins in list.groups or value.app == web", 1),
+        ("", 1),
+    ] {
+        assert_eq!(count("${value.app}", selector), Ok(want), "{selector}");
+    }
+    assert!(count("web${value.b}", "").unwrap_err().contains("withholds the claim"));
+}

@@ -60,7 +60,7 @@ pub(crate) async fn answer(
 ///
 /// The agent is stopping or overloaded.
 pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), Error> {
-    let Reply::Stats(mut stats) = agent.submit(Call::Stats).await? else {
+    let Reply::Stats(stats) = agent.submit(Call::Stats).await? else {
         unreachable!("the agent replies to this call with its numbers")
     };
     let meter = agent.meter();
@@ -71,9 +71,6 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let measured = meter.read(agent.now());
     let mut observed = agent.observer().lock();
     observed.journal.set_exclusion(agent.view().exclusion);
-    if let Some(server) = &stats.server {
-        stats.findings.extend(observed.journal.logins(agent.now(), server, &agent.view().context));
-    }
     for (address, reason) in meter.take_refusals() {
         observed.journal.record(agent.now(), Incident::Refused { address, reason });
     }
@@ -85,6 +82,16 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
         telemetry: Arc::clone(&observed.settings.telemetry),
         ..measured
     };
+    Ok((stats, process))
+}
+
+/// Adds the findings about auth methods, for which the leader decrypts their secrets.
+async fn numbers_for_report(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), Error> {
+    let (mut stats, process) = numbers(agent).await?;
+    if let Some(server) = &stats.server {
+        let journal = &agent.observer().lock().journal;
+        stats.findings.extend(journal.logins(agent.now(), server, &agent.view().context));
+    }
     Ok((stats, process))
 }
 
@@ -105,7 +112,7 @@ pub async fn sample(agent: &AgentHandle) {
 ///
 /// The agent is stopping or overloaded.
 pub async fn report(agent: &AgentHandle) -> Result<Report, Error> {
-    let (stats, process) = numbers(agent).await?;
+    let (stats, process) = numbers_for_report(agent).await?;
     Ok(agent.observer().lock().journal.report(agent.now(), &stats, &process))
 }
 
@@ -128,7 +135,7 @@ async fn diagnose_for(agent: &AgentHandle, token: Option<Digest>) -> Result<Diag
         servers.into_iter().map(|it| contact(agent.clone(), it, token)).collect();
     let mut contacts = running.join_all().await;
     contacts.sort_by(|a, b| a.server.name.cmp(&b.server.name));
-    let (stats, process) = numbers(agent).await?;
+    let (stats, process) = numbers_for_report(agent).await?;
     let journal = &mut agent.observer().lock().journal;
     journal.on_contacts(&stats.node, &contacts);
     Ok(diagnosis::diagnose(&stats, &journal.report(agent.now(), &stats, &process), &contacts))

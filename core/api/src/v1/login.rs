@@ -229,10 +229,9 @@ impl Server<'_> {
             "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
         )?;
         let mut config = Value::Object(serde_json::from_str(&method.config).unwrap_or_default());
-        if let Some(sealed) = &method.credential {
+        if method.credential.is_some() {
             let field = credential_field(method);
-            let secret = self.context.cluster_keys.open(&id.0.to_be_bytes(), sealed);
-            let secret = secret.ok_or_else(|| {
+            let secret = self.context.reveal_credential(id, method).ok_or_else(|| {
                 Error::Refused(format!(
                     "This server cannot decrypt the {field} of the auth method; set it again"
                 ))

@@ -145,8 +145,7 @@ pub(super) fn one(row: &Row, expanded: bool, cx: &QueryContext<'_>) -> Json {
         _ if !cx.snapshot.sees_secrets() => None,
         Body::Token(it) => cx.context.reveal_secret(&it.secret),
         Body::AuthMethod(it) => {
-            let sealed = it.credential.as_ref().filter(|_| cx.context.acl.readable_secrets);
-            sealed.and_then(|it| cx.context.cluster_keys.open(&row.id.0.to_be_bytes(), it))
+            cx.context.reveal_credential(row.id, it).filter(|_| cx.context.acl.readable_secrets)
         }
         Body::Policy(_) | Body::Role(_) | Body::BindingRule(_) => None,
     };

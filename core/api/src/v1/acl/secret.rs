@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
-use tribune_state::acl::{ANONYMOUS_SECRET, StoredSecret};
+use tribune_state::acl::{ANONYMOUS_SECRET, AuthMethod, StoredSecret};
 
 use crate::plan::Context;
 use crate::wire::parameter::decode;
@@ -41,6 +42,11 @@ impl Context {
         let opened =
             stored.sealed.as_ref().and_then(|it| self.cluster_keys.open(&stored.digest.0, it));
         opened.or_else(|| known.find(|it| it.digest() == stored.digest).map(|it| it.owned()))
+    }
+
+    /// The secret of the auth method with this `id`, if it has one and this server has its key.
+    pub(crate) fn reveal_credential(&self, id: Uuid, method: &AuthMethod) -> Option<Secret> {
+        self.cluster_keys.open(&id.0.to_be_bytes(), method.credential.as_ref()?)
     }
 }
 

@@ -159,7 +159,7 @@ impl table::Table for Table {
         let Command::Create(row) = command else { return Format::FIRST };
         let is_oidc = matches!(&row.body, Body::AuthMethod(it) if it.is_oidc());
         // A restore can bring the method without the format.
-        if is_oidc || row.is_personal() { Format::THIRD } else { Format::FIRST }
+        if is_oidc || row.login_name().is_some() { Format::THIRD } else { Format::FIRST }
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {

@@ -231,12 +231,12 @@ impl table::Table for Table {
 /// This is not [`follow`](table::Table::follow), because a change for other tables would cost each write
 /// an allocation, also where there is no history.
 pub(crate) fn record(tx: &mut Tx<'_>, author: Option<&Author>) {
-    let user = author.and_then(|it| user_of(tx.state, it));
-    let (history, mut has_changed) = (&mut tx.state.kv_history, false);
     let (index, changes) = (tx.effects.at, tx.effects.take_key_changes());
-    if history.scopes.is_empty() {
+    if tx.state.kv_history.scopes.is_empty() {
         return;
     }
+    let user = author.and_then(|it| user_of(tx.state, it));
+    let (history, mut has_changed) = (&mut tx.state.kv_history, false);
     let (scopes, stamp, clock) = (Arc::clone(&history.scopes), tx.stamp, tx.state.clock);
     let mut add = |old: Option<&Entry>, new: Option<&Entry>| {
         if let Some(key) = new.or(old).map(Entry::key)
@@ -275,8 +275,7 @@ pub(crate) fn record(tx: &mut Tx<'_>, author: Option<&Author>) {
 fn user_of(state: &Snapshot, author: &Author) -> Option<Box<str>> {
     const LEN_MAX: usize = 128;
     let accessor = author.accessor.filter(|_| Format::THIRD <= state.format)?;
-    let text =
-        &state.all().acl_row((Kind::Token, accessor)).filter(|it| it.is_personal())?.description;
+    let text = state.all().acl_row((Kind::Token, accessor))?.login_name()?;
     Some(text[..text.floor_char_boundary(LEN_MAX)].into())
 }
 
@@ -293,8 +292,8 @@ fn roll_back(tx: &mut Tx<'_>, keys: &Keys, to: Moment, cas: Option<Index>) -> Ou
 }
 
 impl Version {
-    /// The description of the author's token, if that came from single sign-on. Such a token ends long before the
-    /// version does.
+    /// The description of the author's token, if that came from a login and names its user. Such a token
+    /// ends long before the version does.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }

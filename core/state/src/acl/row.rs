@@ -241,15 +241,14 @@ impl AuthMethod {
     }
 }
 
-/// How the description of a token begins if a program has logged in. That of a person's token is a name.
+/// How the description of a token begins if its login had no name to give it.
 pub const LOGIN_DESCRIPTION: &str = "token created via login";
 
 impl Row {
-    /// Whether this is a token of a login whose description names its user.
-    pub(crate) fn is_personal(&self) -> bool {
-        self.token().is_some_and(|it| !it.auth_method.is_empty())
-            && !self.description.is_empty()
-            && !self.description.starts_with(LOGIN_DESCRIPTION)
+    /// The description of a token from a login, if single sign-on or an operator has replaced the default.
+    pub(crate) fn login_name(&self) -> Option<&str> {
+        self.token().filter(|it| !it.auth_method.is_empty())?;
+        Some(&*self.description).filter(|it| !it.is_empty() && !it.starts_with(LOGIN_DESCRIPTION))
     }
 
     /// A row without a name.

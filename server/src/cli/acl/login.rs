@@ -79,7 +79,8 @@ impl Login {
     }
 
     fn bearer(&self) -> Result<String, Failure> {
-        let source = self.bearer_token_file.as_ref().ok_or_else(|| missing("bearer-token-file"))?;
+        let advice = "Missing required '-bearer-token-file' flag\nFor single sign-on, use -type=oidc instead.";
+        let source = self.bearer_token_file.as_ref().ok_or_else(|| advice.to_owned())?;
         let bearer = crate::text::read(source)
             .map_err(|error| format!("open {source}: {}", describe(&error)))?;
         match bearer.trim() {

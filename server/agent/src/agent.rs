@@ -353,7 +353,7 @@ async fn serve(
     agent: AgentHandle,
     mut stopped: oneshot::Receiver<Stopped>,
 ) -> Result<Stopped, Failed> {
-    let _certificates = live.credentials.start(&agent);
+    let mut security = live.credentials.start(&agent);
     agent.observer().configure(shown::observed(config, config));
     tribune_io::observer::sample(&agent).await;
     let (stop, stopping) = watch::channel(false);
@@ -364,6 +364,8 @@ async fn serve(
         Edge::start(config, &context, seed, &agent, (&live, reloads.clone()), stopping).await;
     let started = signals.and_then(|signals| edge.map(|edge| (signals, edge)));
     let (mut signals, mut edge) = started.inspect_err(|_| agent.stop())?;
+    // Scripts take the printed commands as the sign that all ports are open.
+    security.spawn(boxed(live.credentials.clone().invite_first_agents(agent.clone())));
     let pools = join::Pool::all(config);
     for pool in &pools {
         if let Err(failed) = pool.at_start(&agent).await {
@@ -395,11 +397,7 @@ async fn serve(
                 leaves = false;
                 agent.stop();
             }
-            tokio::select! {
-                biased;
-                why = stopped => why,
-                () = signals.stop() => process::exit(1),
-            }
+            wait_until_stopped(stopped, &mut signals).await
         }
         Shutdown::Stop => {
             // Accept no new requests. Requests in progress get a short time to finish, because a blocking
@@ -413,11 +411,7 @@ async fn serve(
             }
             agent.stop();
             // The agent may have to transfer its leadership first.
-            tokio::select! {
-                biased;
-                why = stopped => why,
-                () = signals.stop() => process::exit(1),
-            }
+            wait_until_stopped(stopped, &mut signals).await
         }
     };
     if leaves && !config.join.rejoin_after_leave {
@@ -428,6 +422,18 @@ async fn serve(
     let _ = tokio::time::timeout(DRAIN_MAX, edge.drained()).await;
     agent.protection().audit.flush().await;
     why.map_err(|_| Failed::new("the agent stopped", "its thread panicked; see above"))
+}
+
+/// A second signal ends the process at once.
+async fn wait_until_stopped(
+    stopped: oneshot::Receiver<Stopped>,
+    signals: &mut Signals,
+) -> Result<Stopped, oneshot::error::RecvError> {
+    tokio::select! {
+        biased;
+        why = stopped => why,
+        () = signals.stop() => process::exit(1),
+    }
 }
 
 /// Starts the tasks that run beside the agent. They end when the result is dropped.

@@ -139,7 +139,6 @@ impl Credentials {
             Issuance::Off => {}
             Issuance::AutoEncrypt | Issuance::Secure if self.config.server => {
                 tasks.spawn(boxed(self.clone().issue_certificates(agent.clone())));
-                tasks.spawn(boxed(self.clone().invite_first_agents(agent.clone())));
             }
             Issuance::AutoEncrypt | Issuance::Secure => {
                 _ = tasks.spawn(boxed(self.clone().renew_certificate(agent.clone())));

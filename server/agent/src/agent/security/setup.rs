@@ -183,9 +183,10 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
 
 impl Credentials {
     /// Creates the first join token of a cluster that this server has founded alone, and prints how to use it.
-    pub(super) async fn invite_first_agents(self, agent: AgentHandle) {
+    pub(in crate::agent) async fn invite_first_agents(self, agent: AgentHandle) {
         let config = &self.config;
-        if !self.store.path(JOIN_TOKEN).metadata().is_ok_and(|it| it.len() == 0) {
+        let issues = config.server && config.tls.issuance != Issuance::Off;
+        if !issues || !self.store.path(JOIN_TOKEN).metadata().is_ok_and(|it| it.len() == 0) {
             return;
         }
         while !agent.view().snapshot.all().cluster_keys().is_some_and(|it| it.is_secure) {

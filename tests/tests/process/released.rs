@@ -48,7 +48,22 @@ fn the_data_directory_of_format_2_opens() {
 
 #[test]
 fn the_data_directory_of_format_3_opens_with_the_sources_of_its_replicas() {
-    let mut server = unpack("format-3");
+    start_with_rebuilt_source("format-3");
+}
+
+#[test]
+fn the_data_and_the_backup_of_release_0_2_0_open() {
+    start_with_rebuilt_source("ea0063a4");
+    restore_and_compare("ea0063a4");
+    let mut server = unpack("ea0063a4-secure");
+    start_and_compare(&mut server);
+    let history = call(&server, "GET", record::HISTORY_WITH_NAMES, "").to_string();
+    assert_eq!(history.matches(crate::sign_on::USER).count(), 2, "{history}");
+}
+
+/// A server pauses a replica only if it has read the id of the former source.
+fn start_with_rebuilt_source(name: &str) {
+    let mut server = unpack(name);
     let _rebuilt = start_source(&mut server);
     replicate(&mut server, "snapshot");
     replicate(&mut server, "log");

@@ -66,7 +66,6 @@ fn the_format_rises_after_the_upgrade_of_the_last_server(mode: Mode) {
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn a_replica_of_any_release_gets_format_3_after_the_upgrade_of_its_last_server() {
-    const THIRD: &str = "the data has format 3 from now on";
     let source = start_ready("s1", binary(), &["-server", "-bootstrap", "-datacenter=dc2"]);
     under_load(&mut start_old(Mode::Open), |servers, loads| {
         for server in &mut *servers {
@@ -140,6 +139,28 @@ fn single_sign_on_waits_for_the_last_server_and_the_old_build_restores_its_histo
     let restored = start_ready("n1", &old_binary().unwrap(), &["-server", "-bootstrap", HISTORY]);
     restored.run(&["snapshot", "restore", &backup]);
     assert_eq!(restored.get("/v1/kv/shop/size?raw").text(), "9");
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn servers_in_format_3_are_upgraded_and_rolled_back_with_single_sign_on() {
+    use crate::sign_on::{HISTORY, Provider, REDIRECT, USER};
+
+    let (mut all, provider) = (start_old(Mode::Secure), Provider::start());
+    provider.register(&all.client, REDIRECT);
+    all.servers.iter().for_each(|it| it.expect_log(THIRD));
+    all.servers.iter_mut().for_each(|it| it.add_argument(HISTORY));
+    under_load(&mut all, |servers, loads| {
+        for build in [binary(), &old_binary().unwrap()] {
+            for server in &mut *servers {
+                replace(server, build, loads);
+                // A write of the same value makes no version.
+                server.put("/v1/kv/shop/size", "0");
+                provider.write_as_user(server);
+            }
+        }
+    });
+    assert!(all.client.get("/v1/history/versions/shop/size").text().contains(USER));
 }
 
 #[test]
@@ -379,6 +400,8 @@ const CAP: &str = "-hcl=max_format = 1";
 
 /// What a server logs when its format rises.
 const RAISED: &str = "the data has format 2 from now on";
+
+const THIRD: &str = "the data has format 3 from now on";
 
 /// Each build then starts from snapshots of the other one.
 const FREQUENT_SNAPSHOTS: &str =

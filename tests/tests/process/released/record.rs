@@ -5,7 +5,7 @@
 //!     cargo test --test process released::record -- --ignored
 //! ```
 //!
-//! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure. With `format-3`, it replicates keys.
+//! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure, and has single sign-on. Otherwise it replicates keys.
 
 use std::{env, fs};
 
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 
 use super::{archive, call, prepare, replicate, start_source, tar, wait_until_ready, with_token};
+use crate::sign_on::{Provider, REDIRECT};
 
 #[test]
 #[ignore = "it records the data of a new release"]
@@ -22,7 +23,9 @@ fn the_data_of_a_release() {
     let (has_all_tables, is_secure) = (name != "e57c50d", name.ends_with("secure"));
     let mut server = prepare(&name);
     server.binary = env::var_os("TRIBUNE_OLD_BINARY").unwrap().into();
-    let source = (name == "format-3").then(|| start_source(&mut server));
+    let has_third_format = !BEFORE_FORMAT_3.iter().any(|it| name.starts_with(it));
+    let provider = (has_third_format && is_secure).then(Provider::start);
+    let source = (has_third_format && !is_secure).then(|| start_source(&mut server));
     if has_all_tables {
         server.add_argument(r#"-hcl=kv_history { prefix = "" max_age = "876000h" } mass_failure { action = "keep" min_instances = 2 }"#);
     }
@@ -49,6 +52,10 @@ fn the_data_of_a_release() {
         } else if server.log().contains("the data has format") {
             recorder.second_format();
         }
+        if let Some(provider) = &provider {
+            sign_on(&mut server, provider, place);
+            paths.extend(["/v1/acl/auth-method/sso", HISTORY_WITH_NAMES].map(str::to_owned));
+        }
         if place == "snapshot" {
             wait_for_two_snapshots(&server);
             // The second start has the default settings, and saves no snapshot.
@@ -67,6 +74,20 @@ fn the_data_of_a_release() {
     }
     server.kill();
     tar(&server, "-czf", &name, &files);
+}
+
+/// Writes the rows of format 3 that a secure server has: an OIDC method, and a version of a key with its author's name.
+fn sign_on(server: &mut Agent, provider: &Provider, place: &str) {
+    let token = fs::read_to_string(server.data().join("management.token")).unwrap();
+    server.token = Some(token.trim().to_owned());
+    if place == "snapshot" {
+        provider.register(server, REDIRECT);
+    } else {
+        call(server, "PUT", "/v1/acl/auth-method/sso", &provider.method(REDIRECT).to_string());
+    }
+    call(server, "PUT", "/v1/kv/shop/size", place);
+    provider.write_as_user(server);
+    server.token = None;
 }
 
 fn wait_for_two_snapshots(server: &Agent) {
@@ -235,6 +256,11 @@ impl Recorder<'_> {
         self.show("/v1/acl/policies /v1/acl/roles /v1/acl/tokens /v1/acl/auth-method/@ /v1/acl/binding-rules /v1/operator/join-tokens");
     }
 }
+
+const BEFORE_FORMAT_3: [&str; 4] = ["e57c50d", "f699476", "format-2", "1b9190da"];
+
+/// The versions of the key that a person has written.
+pub(super) const HISTORY_WITH_NAMES: &str = "/v1/history/versions/shop/size";
 
 /// The secret of a token with a policy that repeats a name.
 pub(super) const SECRET: &str = "11111111-2222-3333-4444-555555555555";

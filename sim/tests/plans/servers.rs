@@ -3,7 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome::{Done, Refused};
-use tribune_sim::plan::{Direction, Errand, Fault, Item, Mode, Plan, Target};
+use tribune_sim::plan::{Accident, Direction, Errand, Fault, Item, Mode, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::trace::{Line, Place};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
@@ -264,6 +264,33 @@ fn a_reader_may_keep_waiting_if_a_restore_brings_its_permissions_back() {
     run_until(("AC-3", "parked readers with restored permissions"), |seed| {
         secure(Plan::calm(seed, 3, SECONDS * 7), 30, &faults)
     });
+}
+
+/// The secondary datacenter is cut off, so its calls stay open until the primary one is replaced.
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn a_query_that_outlasts_the_primary_datacenter_gets_the_answer_of_the_new_servers() {
+    let (target, direction) = (Target::Host(1), Direction::Both);
+    let faults = [
+        item(3_000, Fault::Accident(Accident::Rebuild { leaves_one: false })),
+        item(4_990, Fault::Isolate { target, direction, length: SECONDS }),
+    ];
+    run_until(("AC-1", "answers of a rebuilt primary"), |seed| {
+        let mut plan = secure(Plan::calm(seed, 1, SECONDS * 6), 30, &faults);
+        (plan.setup.mode, plan.setup.secondary) = (Mode::of(seed), 1);
+        plan
+    });
+}
+
+#[test]
+fn a_quorum_at_exchanged_addresses_needs_no_retry_join_if_its_logs_have_them() {
+    for seed in 0..3 {
+        let mut plan = Plan::calm(seed, 3, SECONDS * 6);
+        plan.quorum_only = true;
+        plan.items = vec![item(5_000, Fault::Rotate { servers: u64::MAX, down: SECONDS * 5 })];
+        let counts = play(plan).counts;
+        assert_eq!(counts.get(&("LV-1", "quorums that need a `retry_join`")), None, "seed {seed}");
+    }
 }
 
 /// Makes a plan secure. Its first server leads, and users send random requests after five seconds.

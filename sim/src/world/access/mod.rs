@@ -57,7 +57,7 @@ pub(super) struct Access {
     pub(super) checks: Checks,
     /// Whether the plan is gentle, and there was no fault so far.
     pub(super) is_calm: bool,
-    /// Whether new servers have replaced the primary datacenter, so that its log no longer explains answers.
+    /// Whether new servers have replaced the primary datacenter.
     pub(super) is_rebuilt: bool,
     /// By host.
     agents: Vec<Agent>,

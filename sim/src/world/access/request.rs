@@ -106,6 +106,8 @@ pub(super) struct Request {
     /// The indexes of the states from which servers have answered.
     pub(super) sources: Vec<Index>,
     pub(super) is_committed: bool,
+    /// What the new servers of a rebuilt primary datacenter have answered.
+    pub(super) verdicts_after_rebuild: Vec<Verdict>,
 }
 
 /// The meaning of a response.

@@ -83,13 +83,27 @@ impl Access {
         });
     }
 
+    /// A server outside of the cluster has answered a forwarded request. Only a rebuilt primary datacenter may.
+    pub(in crate::world) fn on_outsider_answer(
+        &mut self,
+        client: Option<IpAddr>,
+        response: &Response,
+    ) {
+        let Some(serial) = user_at(client) else { return };
+        let request = &mut self.requests[serial];
+        if self.is_rebuilt && request.datacenter == 0 {
+            request.verdicts_after_rebuild.extend(request.verdict(response));
+        }
+    }
+
     pub(super) fn on_response(&mut self, serial: usize, response: &Response) {
         let mut request = self.requests[serial].clone();
         let verdict = request.verdict(response);
         assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
         self.check_secrets_in(&request, response);
-        if self.is_rebuilt && request.datacenter == 0 {
-            return;
+        // The log of the former servers explains each response but those of their successors.
+        if verdict.as_ref().is_some_and(|it| request.verdicts_after_rebuild.contains(it)) {
+            return self.checks.count(("AC-1", "answers of a rebuilt primary"));
         }
         // A change may conflict with another one, and DNS fails without a valid token.
         if self.is_calm && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {

@@ -31,6 +31,7 @@ impl Access {
             oldest: Index(u64::MAX),
             sources: Vec::new(),
             is_committed: false,
+            verdicts_after_rebuild: Vec::new(),
         };
         if given.is_none() && self.has_tokens() && self.choice.permille(250) {
             self.draw_change(&mut request);

@@ -157,7 +157,7 @@ impl World {
 
     /// The response to a request, if the view has it.
     fn read_at_outsider(
-        &self,
+        &mut self,
         n: usize,
         Forward { request, recipient }: &Forward,
     ) -> Option<Response> {
@@ -167,7 +167,10 @@ impl World {
         let arrival =
             tribune_core::Arrival { from: Some(recipient), view: &view, now, answers: &Uncached };
         let step = arrival.step(&request.as_request(), &mut Attempt::default(), &mut Uuid::default);
-        if let Step::Done(answer) = step { Some(answer.into()) } else { None }
+        let Step::Done(answer) = step else { return None };
+        let response = answer.into();
+        self.access.on_outsider_answer(request.remote, &response);
+        Some(response)
     }
 
     fn step_outsider(&mut self, n: usize, input: Option<Input>) {

@@ -124,6 +124,8 @@ struct World {
     trace: Trace,
     /// The numbers of the hosts whose faults were healed at the end of the plan. Empty before that.
     healed: Vec<usize>,
+    /// Whether the healed servers cannot find each other by the addresses in their logs.
+    needs_retry_join: bool,
     crashes: u64,
     /// The number of consecutive events at the current time.
     events_at_now: u32,
@@ -201,6 +203,7 @@ impl World {
             operator_reply: None,
             trace: Trace::new(keep),
             healed: Vec::new(),
+            needs_retry_join: false,
             crashes: 0,
             events_at_now: 0,
             outputs: Vec::new(),

@@ -37,6 +37,7 @@ impl World {
             self.start(n);
             self.free_space(n);
         }
+        self.join_servers_if_logs_do_not_suffice(&servers);
         self.heal_security();
         self.clients.iter_mut().for_each(crate::client::Client::stop);
         self.oracles.primary.liveness.healed = Some(self.now);

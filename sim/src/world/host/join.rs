@@ -35,15 +35,43 @@ impl World {
             let interval = Duration::from_secs(if moves { 3_600 } else { 30 });
             return self.begin_joiner(n, PoolKind::Lan, interval);
         }
-        // Of two servers that have taken other addresses, neither may have that of the other in its log.
-        let rotates =
-            self.plan.quorum_only && self.plan.has(|it| matches!(it, Fault::Rotate { .. }));
-        if moves || rotates || self.plan.has(Fault::replaces_members) {
+        if moves || self.needs_retry_join || self.plan.has(Fault::replaces_members) {
             self.begin_joiner(n, PoolKind::Lan, SERVER_INTERVAL);
         }
         if self.plan.setup.secondary != 0 {
             self.begin_joiner(n, PoolKind::Wan, SERVER_INTERVAL);
         }
+    }
+
+    /// Gives the healed servers a `retry_join` if they have taken addresses that their logs do not lead to.
+    pub(in crate::world) fn join_servers_if_logs_do_not_suffice(&mut self, servers: &[usize]) {
+        let rotates = self.plan.has(|it| matches!(it, Fault::Rotate { .. }));
+        if !rotates || servers.len() == self.plan.servers || self.logs_connect(servers) {
+            return;
+        }
+        self.needs_retry_join = true;
+        self.access.checks.count(("LV-1", "quorums that need a `retry_join`"));
+        for &n in servers {
+            if !self.hosts[n].shell.joining.contains_key(&PoolKind::Lan) {
+                self.begin_joiner(n, PoolKind::Lan, SERVER_INTERVAL);
+            }
+        }
+    }
+
+    /// Whether these servers form one pool if each joins all addresses in its Raft configuration.
+    fn logs_connect(&self, servers: &[usize]) -> bool {
+        let knows = |n: usize, other: usize| {
+            let Some(agent) = self.hosts[n].agent() else { return false };
+            let (group, address) = (agent.raft().configuration(), self.hosts[other].rpc_address());
+            group.members().any(|it| group.address(it) == Some(&address))
+        };
+        let (mut pool, mut others) = (vec![servers[0]], servers[1..].to_vec());
+        while let Some(position) =
+            others.iter().position(|n| pool.iter().any(|it| knows(*n, *it) || knows(*it, *n)))
+        {
+            pool.push(others.swap_remove(position));
+        }
+        others.is_empty()
     }
 
     fn begin_joiner(&mut self, n: usize, pool: PoolKind, interval: Duration) {

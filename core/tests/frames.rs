@@ -68,7 +68,8 @@ fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {
     let rows: BTreeSet<_> = routes
         .map(|it| format!("| {} | {} | {} |\n", it.name, it.senders, it.recipients))
         .collect();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/roles.md");
+    let path = "../docs/roles.md";
+    #[allow(clippy::disallowed_methods, reason = "the test compares a page of the book")]
     let page = fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(HEAD).unwrap();
     let want = format!(

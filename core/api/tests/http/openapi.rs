@@ -186,6 +186,7 @@ fn text(it: &Value) -> &str {
 }
 
 /// The code below `path`, without tests and the web interface.
+#[allow(clippy::disallowed_methods, reason = "the test reads the sources")]
 fn source(path: &Path) -> String {
     match fs::read_dir(path) {
         _ if path.ends_with("ui") || path.ends_with("tests.rs") => String::new(),

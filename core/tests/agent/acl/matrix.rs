@@ -73,7 +73,8 @@ fn the_matrix_and_the_documentation_have_every_endpoint() {
         .unwrap();
     }
     assert_eq!(missing, BTreeSet::new(), "add these endpoints to matrix.txt");
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/permissions.md");
+    let path = "../docs/permissions.md";
+    #[allow(clippy::disallowed_methods, reason = "the test compares a page of the book")]
     let page = std::fs::read_to_string(path).unwrap();
     let wanted = page.split_inclusive("|---|---|---|\n").next().unwrap().to_owned() + &table;
     tribune_golden::check(path, &wanted);

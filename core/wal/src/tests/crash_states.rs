@@ -20,6 +20,7 @@ use crate::{Position, Recovered, Recovery, SegmentId, recover};
 #[test]
 #[allow(clippy::print_stdout, reason = "the rate is the result of a long run")]
 fn crash_states_recover_what_was_confirmed() {
+    #[allow(clippy::disallowed_methods, reason = "the depth is an input of the test")]
     let wanted = std::env::var_os("TRIBUNE_CRASH_STATES")
         .map_or(60_000, |it| it.to_str().unwrap().parse().unwrap());
     let started = cpu_minutes();
@@ -53,6 +54,7 @@ fn planted_bugs_are_caught() {
 }
 
 /// The processor time of this thread, if the system reports it.
+#[allow(clippy::disallowed_methods, reason = "the test reports its rate")]
 fn cpu_minutes() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     let nanos = stat.split_whitespace().next()?.parse::<f64>().ok()?;

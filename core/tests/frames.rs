@@ -44,8 +44,7 @@ fn frames_keep_their_bytes() {
         });
         writeln!(text, "{name}: {hex}").unwrap();
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frames.txt");
-    tribune_golden::check(path, &text);
+    tribune_golden::check("tests/frames.txt", &text);
 }
 
 /// The file is `frames.txt` of the oldest supported build. `UPDATE_GOLDEN` does not change it.

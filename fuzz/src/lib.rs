@@ -8,7 +8,7 @@ mod api;
 mod targets;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 pub use api::Api;
 
@@ -50,7 +50,7 @@ pub fn replay(files: impl IntoIterator<Item = PathBuf>, target: fn(&[u8])) {
 
 /// The inputs of a target that the repository has. Those that libFuzzer adds have a hash of 40 digits as their name.
 pub fn corpus(target: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target);
+    let folder = tribune_golden::root().join("fuzz/corpus").join(target);
     let files = fs::read_dir(folder).into_iter().flatten().map(Result::unwrap);
     let files: Vec<_> = files.filter(|it| it.file_name().len() != 40).map(|it| it.path()).collect();
     assert!(!files.is_empty(), "corpus/{target} has no input");

@@ -40,7 +40,7 @@ mod corpus {
 
 #[test]
 fn each_target_is_replayed_and_described() {
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz_targets")).unwrap() {
+    for file in std::fs::read_dir("fuzz_targets").unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap().replace(".rs", "");
         assert!(include_str!("targets.rs").contains(&format!("mod {name};")), "{name}");
         assert!(include_str!("../README.md").contains(&format!("| `{name}` |")), "{name}");

@@ -7,12 +7,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, mem, thread};
 
-use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually, parse, root};
+use tribune_tests::agent::{Agent, FULL_SEGMENTS, WAIT_MAX, eventually, parse, root, target};
 use tribune_tests::child::clean_command;
 use tribune_tests::secure::secret;
 
@@ -56,7 +55,7 @@ fn build_and_measure() {
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--profile=dist", "-p", "tribune-server"]).current_dir(root());
     assert!(build.status().unwrap().success(), "the binary does not build");
-    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("dist").join("tribune");
+    let binary = target().join("dist/tribune");
     let mut again = clean_command(env::current_exe().unwrap());
     again.args(env::args_os().skip(1)).env("TRIBUNE_BINARY", binary);
     assert!(again.status().unwrap().success(), "the benchmark has failed");
@@ -119,7 +118,7 @@ fn measure(name: &str, agent: &Agent) {
         let count = total.parse::<usize>().unwrap() / REQUESTS;
         println!("{name:<8}{method}, {connections:>2} at a time: {count:>7}");
         let file = format!("callgrind.{name}.{method}.{connections}");
-        fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(file), profile).unwrap();
+        fs::write(target().join("tmp").join(file), profile).unwrap();
     }
 }
 

@@ -17,6 +17,8 @@ use crate::child::{clean_command, reset_process};
 use crate::docker::Docker;
 use crate::ports::Ports;
 
+pub use tribune_golden::root;
+
 /// An agent process. Dropping it kills the process and deletes its directory.
 #[derive(Debug)]
 pub struct Agent {
@@ -577,9 +579,9 @@ pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Returns the root directory of the repository.
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a workspace")
+/// Returns the directory of the builds.
+pub fn target() -> PathBuf {
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// Returns the path of the binary: `TRIBUNE_BINARY`, or one that is built at the first call.
@@ -605,8 +607,7 @@ fn program(variable: &str, name: &str) -> PathBuf {
     build.args(cfg!(feature = "planted-bugs").then_some("--all-features"));
     let status = build.current_dir(root()).status().expect("Cargo can be started");
     assert!(status.success(), "{name} does not build");
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    root().join(target).join("debug").join(name)
+    target().join("debug").join(name)
 }
 
 /// Creates a new temporary directory.

@@ -242,6 +242,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "base",
             "core",
             "delivery",
+            "golden",
             "gossip",
             "io",
             "kubernetes",
@@ -267,7 +268,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "tokio",
         ],
     ),
-    ("tests", &[], &["bytes", "h2", "http", "nix", "rustix", "serde_json", "tokio"]),
+    ("tests", &["golden"], &["bytes", "h2", "http", "nix", "rustix", "serde_json", "tokio"]),
     ("tests/golden", &[], &["similar"]),
 ];
 
@@ -511,6 +512,15 @@ fn tests_start_programs_through_the_harness() {
     };
     let files = sources().into_iter().filter(|it| it.starts_with(root().join("tests")));
     assert_eq!(files.filter(starts).collect::<Vec<_>>(), [root().join("tests/src/child.rs")]);
+}
+
+/// Cargo does not build again when a clone moves, so a program from `.ci/cache` would read the files of another clone.
+#[test]
+fn no_program_has_the_path_of_its_build() {
+    let path = regex::Regex::new(r#"env!\("CARGO_(MANIFEST_|BIN_EXE_|TARGET_TMPDIR)"#).unwrap();
+    let has_path = |file: &PathBuf| path.is_match(&fs::read_to_string(file).unwrap());
+    let found: Vec<_> = sources().into_iter().filter(has_path).collect();
+    assert_eq!(found, [root().join("tests/golden/src/lib.rs")], "use `tribune_golden::root`");
 }
 
 #[test]

@@ -20,8 +20,7 @@ use tribune_gossip::{
 
 #[test]
 fn transcripts() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata");
-    tribune_golden::check_scripts(folder, World::run);
+    tribune_golden::check_scripts("tests/testdata", World::run);
 }
 
 #[test]

@@ -19,8 +19,7 @@ use tribune_raft::{
 
 #[test]
 fn transcripts() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata");
-    tribune_golden::check_scripts(folder, Cluster::run);
+    tribune_golden::check_scripts("tests/testdata", Cluster::run);
 }
 
 #[test]

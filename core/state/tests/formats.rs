@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
 
 use tribune_acl::{Access, ClusterKey, ClusterKeys};
 use tribune_base::cbor;
@@ -590,8 +589,7 @@ fn formats_keep_their_bytes() {
     assert_eq!(Store::restore([snapshot.into()]).unwrap().index(), Index(31));
     second_format(&mut line);
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/formats.txt");
-    tribune_golden::check(path, &text);
+    tribune_golden::check("tests/testdata/formats.txt", &text);
 }
 
 fn access_control(line: &mut impl FnMut(&str, &[u8])) {

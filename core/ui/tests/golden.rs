@@ -436,7 +436,7 @@ fn counts(counts: &[(Health, usize)]) -> Counts {
 #[test]
 fn pages_have_the_expected_html() {
     for (name, html) in pages("a text") {
-        let path = format!("{}/tests/testdata/{name}.html", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("tests/testdata/{name}.html");
         // The frame depends only on the user.
         let has_frame = ["services", "tokens", "anonymous"].contains(&name);
         let html = &html[if has_frame { 0 } else { html.find("<main").unwrap() }..];

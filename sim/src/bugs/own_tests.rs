@@ -1,7 +1,6 @@
 //! Finds the tests that plant particular bugs, in the sources of the repository.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::{fs, io};
 
 use tribune_base::bug::Bug;
@@ -12,7 +11,7 @@ use tribune_base::bug::Bug;
 ///
 /// The sources cannot be read.
 pub fn own_tests() -> io::Result<BTreeMap<Bug, String>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = tribune_golden::root();
     let (mut pending, mut found) =
         (Vec::from(["core", "io", "server", "sim"].map(String::from)), BTreeMap::new());
     while let Some(path) = pending.pop() {

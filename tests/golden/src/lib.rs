@@ -5,10 +5,24 @@
 
 pub mod depth;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::{env, fs};
 
 use similar::TextDiff;
+
+/// Returns the root of the clone that contains the current directory. A kept build may come from another clone, so
+/// the path of the build counts only outside of any clone.
+pub fn root() -> &'static Path {
+    static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {
+        let current = env::current_dir().unwrap_or_default();
+        let built = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let mut folders = current.ancestors().chain(built.ancestors());
+        let root = folders.find(|it| it.join("tests/golden/Cargo.toml").exists());
+        root.expect("the current directory is in the repository").to_owned()
+    });
+    &ROOT
+}
 
 /// Whether the tests write their files instead of comparing them.
 pub fn is_updating() -> bool {
@@ -70,7 +84,7 @@ pub fn check_scripts<S: Default>(folder: &str, run: fn(&mut S, &str) -> String) 
 
 /// Asserts that the page `name` in `docs/reference` has this text. `source` tells editors what to change.
 pub fn check_page(name: &str, source: &str, text: &str) {
-    let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = root().join("docs/reference").join(name);
     check(path, &format!("<!-- Generated from {source}. -->\n\n{text}"));
 }
 

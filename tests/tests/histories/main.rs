@@ -14,11 +14,10 @@ mod nemesis;
 
 use std::env;
 use std::fs;
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tribune_tests::agent::Agent;
+use tribune_tests::agent::{Agent, target};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 use tribune_tests::network::Network;
@@ -121,7 +120,7 @@ fn stopped_agents(all: &mut Datacenter) -> Vec<String> {
 
 /// Stores the history, its violations and the logs of the agents.
 fn save(name: &str, all: &Datacenter, lines: impl Iterator<Item = String>, violations: &[String]) {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let dir = target().join("tmp").join(name);
     fs::create_dir_all(&dir).unwrap();
     let lines: Vec<_> = lines.collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();

@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::{env, thread};
+use std::thread;
 
 use serde_json::Value;
-use tribune_tests::agent::{Agent, Response, root, scratch};
+use tribune_tests::agent::{Agent, Response, scratch, target};
 use tribune_tests::child::clean_command;
 use tribune_tests::dns;
 use tribune_tests::secure::Founder;
@@ -119,5 +119,5 @@ pub(crate) fn output(command: &mut Command) -> String {
 
 /// The directory into which `tests/run-programs` installs.
 pub(crate) fn installed() -> PathBuf {
-    root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into())).join("programs")
+    target().join("programs")
 }

@@ -124,7 +124,7 @@ fn blocking() {
 /// Runs the requests in `file` and compares the responses.
 #[track_caller]
 fn check(file: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(file);
+    let path = Path::new("tests/testdata").join(file);
     let mut script = Script::default();
     tribune_golden::check_transcript(&path, |head| {
         let mut lines = head.lines().skip_while(|it| it.starts_with('#'));

@@ -23,7 +23,7 @@ fn every_public_endpoint_is_described() {
 fn every_parameter_that_an_endpoint_reads_is_described() {
     // Parameters that agents send to themselves, a misspelling, and three that are always refused.
     let private = ["later", "piece", "step", "seperator", "dry-run", "peer", "global"];
-    let (document, source) = (openapi::document().to_string(), source(&package().join("src")));
+    let (document, source) = (openapi::document().to_string(), source(Path::new("src")));
     let read =
         Regex::new(r#"(?:ask|self)\s*\.(?:has|params?|filled|number|bytes)\("(.+?)"\)"#).unwrap();
     let names: BTreeSet<_> = read.captures_iter(&source).map(|it| it[1].to_owned()).collect();
@@ -46,8 +46,7 @@ fn references_and_components_match() {
 
 #[test]
 fn the_reference_in_the_book_is_current() {
-    let (path, page) = (package().join("../../docs/reference/http.md"), page(&openapi::document()));
-    tribune_golden::check(path, &page);
+    tribune_golden::check("../../docs/reference/http.md", &page(&openapi::document()));
 }
 
 fn page(document: &Value) -> String {
@@ -193,10 +192,6 @@ fn source(path: &Path) -> String {
         Ok(entries) => entries.map(|it| source(&it.unwrap().path())).collect(),
         Err(_) => fs::read_to_string(path).unwrap(),
     }
-}
-
-fn package() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 const INTRODUCTION: &str = "\

@@ -10,7 +10,7 @@
 //! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
 //! searches for it, and fails unless a seed breaks an invariant. It searches in level A, in the first mode that
 //! can show the bug. With `E`, it searches in the runs of containers, and a bug between datacenters in
-//! the `scenarios` that this file lists for it.
+//! the `scenarios` that this file lists for it. `UPDATE_GOLDEN=1 .ci/run seeds planted` records the seed.
 //!
 //! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
 //! its body. [`own_tests()`] finds that test, and the search leaves the bug to it.
@@ -23,6 +23,8 @@ use std::fmt::Write as _;
 use std::io;
 use std::process::Command;
 
+#[cfg(feature = "planted-bugs")]
+use tribune_base::bug::violation_with;
 use tribune_base::bug::{Bug, BugStatus};
 use tribune_base::time::Duration;
 
@@ -35,6 +37,9 @@ use crate::workload::Action;
 use crate::world;
 
 pub use self::own_tests::own_tests;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::seed_in;
 pub use tribune_base::bug::PLANTABLE;
 
 /// The result of the search for one planted bug.
@@ -113,13 +118,13 @@ pub fn search(bug: Bug, budget: Duration) -> Score {
 ///
 /// # Panics
 ///
-/// If a plan of level A also fails without the bug.
+/// If the seed also fails without the bug.
 pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
     }
     if bug.id().starts_with('E') {
-        let (id, _) = with_planted(bug, || crate::containers::run(seed).violation)?;
+        let (id, _) = violation_with(bug, seed, |it| crate::containers::run(it).violation)?;
         return Some(Found { place: "containers", by: id.to_owned(), seed: Some(seed) });
     }
     let (mode, place) = match bug.id() {
@@ -132,10 +137,10 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
         _ => (Mode::Open, LEVEL_A),
     };
     let plan = Plan::in_mode(mode, seed, None, None);
-    let violation =
-        with_planted(bug, || may_show(bug, &plan).then(|| world::run(&plan, false))?.violation)?;
-    let own = world::run(&plan, false).violation.map(|it| it.id);
-    assert_eq!(own, None, "seed {seed} ({place}) fails without the bug {}", bug.id());
+    if !may_show(bug, &plan) {
+        return None;
+    }
+    let violation = violation_with(bug, seed, |_| world::run(&plan, false).violation)?;
     Some(Found { place, by: violation.id, seed: Some(seed) })
 }
 
@@ -151,9 +156,11 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
 
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
 fn search_scenario(bug: Bug, scenario: &str, seed: u64) -> Option<Found> {
-    let (size, tap) = (Size { servers: 3, agents: 1 }, Tap::default());
-    let run = || Some(WanScenario::find(scenario)?.run(seed, size, &tap, &mut |_| {}));
-    let violation = with_planted(bug, run)?.verdicts.violations().into_iter().next()?;
+    let violation = violation_with(bug, seed, |seed| {
+        let (size, tap) = (Size { servers: 3, agents: 1 }, Tap::default());
+        let run = WanScenario::find(scenario)?.run(seed, size, &tap, &mut |_| {});
+        run.verdicts.violations().into_iter().next()
+    })?;
     Some(Found {
         place: DATACENTERS,
         by: format!("{scenario}: {}", violation.id),
@@ -171,14 +178,9 @@ fn scenarios(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
-fn with_planted<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
-    tribune_base::bug::with(bug, run)
-}
-
 #[cfg(not(feature = "planted-bugs"))]
-fn with_planted<T>(_: Bug, run: impl FnOnce() -> T) -> T {
-    run()
+fn violation_with<T>(_: Bug, seed: u64, run: impl Fn(u64) -> Option<T>) -> Option<T> {
+    run(seed)
 }
 
 /// Runs the tests of other packages that look for planted bugs, and returns what they found. Calls
@@ -279,12 +281,6 @@ pub fn table(scores: &BTreeMap<Bug, Vec<Score>>) -> String {
     let worst = times.last().copied().unwrap_or_default();
     let _ = writeln!(text, "\n{count} of {all}; median {median:.2} s, worst {worst:.2} s.");
     text
-}
-
-/// Returns the seed of a bug in a document with a [`table`].
-pub fn seed_in(document: &str, bug: Bug) -> Option<u64> {
-    let start = format!("| {} |", bug.id());
-    document.lines().find(|it| it.starts_with(&start))?.rsplit('|').nth(3)?.trim().parse().ok()
 }
 
 /// Formats the bugs that are not planted, and the reasons, as a Markdown table.

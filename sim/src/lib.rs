@@ -26,6 +26,8 @@ pub mod bugs;
 pub mod chart;
 pub mod choice;
 mod client;
+#[doc(hidden)]
+pub mod compat;
 pub mod containers;
 pub mod linearize;
 pub mod oracle;

@@ -87,31 +87,19 @@ mod planted {
             Bug::G12,
             Bug::G13,
         ];
-        let mut missed = Vec::new();
+        let mut seeds = tribune_golden::seeds::RecordedSeeds::open("tests/seeds/pool.txt");
+        let run = |seed| swarm::run(seed).violation;
         for planted in bugs {
-            match bug::with(planted, || find_in(150)) {
-                Some(found) => eprintln!("{:4} {found:40} {}", planted.id(), planted.title()),
-                None => missed.push(planted.id()),
+            if !bug::with(planted, breaks_a_scenario) {
+                seeds.find(planted.id(), 0..150, |seed| bug::violation_with(planted, seed, run));
             }
         }
-        assert!(missed.is_empty(), "not detected: {missed:?}");
-        assert_eq!(find_in(10), None, "a violation without a planted bug");
+        seeds.finish();
+        assert!(!breaks_a_scenario(), "a scenario fails without a planted bug");
     }
 
-    fn find_in(seeds: u64) -> Option<String> {
-        let scenarios = [
-            ("detection", detection as fn() -> bool),
-            ("dissemination", dissemination),
-            ("conflict", conflict),
-            ("suspicion", suspicion),
-        ];
-        let broken =
-            |(name, is_broken): &(&str, fn() -> bool)| is_broken().then(|| (*name).to_owned());
-        scenarios.iter().find_map(broken).or_else(|| {
-            (0..seeds).find_map(|seed| {
-                swarm::run(seed).violation.map(|it| format!("{} at seed {seed}", it.id))
-            })
-        })
+    fn breaks_a_scenario() -> bool {
+        conflict() || suspicion() || dissemination() || detection()
     }
 
     /// GO-1: a crash is suspected soon, because members do not probe in the same order. Returns whether

@@ -2,6 +2,8 @@
 
 #![allow(clippy::print_stderr)] // Failed tests print their seeds.
 
+#[cfg(feature = "planted-bugs")]
+use tribune_golden::seeds::RecordedSeeds;
 use tribune_sim::depth;
 use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::shrink::{self, ReducedPlan};
@@ -104,7 +106,7 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
     );
 }
 
-/// `SIM_BUGS=K02,L01` selects bugs. Each search first tries the seed in `bugs.md`.
+/// `SIM_BUGS=K02,L01` selects bugs.
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -113,18 +115,19 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
     use tribune_sim::bugs;
 
     let (tested, only) = (bugs::own_tests().expect("the sources"), std::env::var("SIM_BUGS").ok());
-    let is_wanted = |bug: &Bug| match &only {
-        Some(only) => only.split(',').any(|it| it == bug.id()),
-        None => bug.status() == BugStatus::Planted && !tested.contains_key(bug),
-    };
-    let is_missed = |bug: &Bug| {
-        let known = bugs::seed_in(include_str!("../bugs.md"), *bug);
-        let found = known.into_iter().chain(0..depth::FULL).find_map(|it| bugs::try_seed(*bug, it));
-        eprintln!("{bug:?}: {found:?}");
-        found.is_none()
-    };
-    let missed: Vec<_> = Bug::ALL.iter().copied().filter(is_wanted).filter(is_missed).collect();
-    assert!(missed.is_empty(), "no test catches {missed:?}: see `Adding a bug` in src/bugs.rs");
+    let mut seeds = RecordedSeeds::open("tests/seeds/catalogue.txt");
+    for &bug in Bug::ALL {
+        let is_recorded = bug.status() == BugStatus::Planted && !tested.contains_key(&bug);
+        let is_selected = only.as_ref().map(|it| it.split(',').any(|it| it == bug.id()));
+        let run = |seed| bugs::try_seed(bug, seed);
+        match (is_recorded, is_selected) {
+            (true, Some(false)) => seeds.skip(bug.id()),
+            (true, _) => eprintln!("{bug:?}: {:?}", seeds.find(bug.id(), 0..depth::FULL, run)),
+            (false, Some(true)) => assert!((0..depth::FULL).any(|it| run(it).is_some()), "{bug:?}"),
+            (false, _) => {}
+        }
+    }
+    seeds.finish();
 }
 
 /// The bugs that need a mode or a kind of fault, each with the invariant that it must break.
@@ -179,7 +182,7 @@ fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
             "SE-7",
         ),
     ];
-    assert_found(cases);
+    assert_found("tests/seeds/operations.txt", cases);
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -194,8 +197,9 @@ fn each_planted_bug_of_identity_breaks_its_invariant() {
     let reuses: Kind =
         |it| it.has(|it| matches!(it, Fault::Accident(Accident::ReuseAddress { .. })));
     let rebuilds: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Rebuild { .. })));
+    let mut cases = Vec::new();
     for mode in Mode::ALL {
-        assert_found(&[
+        cases.extend([
             (Bug::I01, mode, mutes, "ID-3"),
             (Bug::I02, mode, copies, "ID-1"),
             (Bug::I04, mode, reuses, "ID-2"),
@@ -204,6 +208,7 @@ fn each_planted_bug_of_identity_breaks_its_invariant() {
             (Bug::I06, mode, rebuilds, "KR-1"),
         ]);
     }
+    assert_found("tests/seeds/identity.txt", &cases);
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -214,7 +219,7 @@ fn each_planted_bug_of_a_lasting_fault_breaks_its_invariant() {
     use tribune_sim::plan::{Accident, Fault};
 
     let lasts: Kind = |it| it.has(|it| matches!(it, Fault::Accident(Accident::Lasting { .. })));
-    assert_found(&[
+    let cases = [
         (Bug::A17, Mode::Secure, lasts, "AC-11"),
         (Bug::A18, Mode::Secure, lasts, "AC-12"),
         (Bug::A19, Mode::Open, lasts, "DG-1"),
@@ -222,25 +227,26 @@ fn each_planted_bug_of_a_lasting_fault_breaks_its_invariant() {
         (Bug::A20, Mode::Secure, lasts, "KR-1"),
         (Bug::A21, Mode::Secure, lasts, "DG-1"),
         (Bug::A22, Mode::Secure, lasts, "DG-2"),
-    ]);
+    ];
+    assert_found("tests/seeds/lasting.txt", &cases);
 }
 
 /// Selects plans.
 #[cfg(feature = "planted-bugs")]
 type Kind = fn(&Plan) -> bool;
 
-/// Checks that each bug breaks its invariant in a plan of its mode and kind.
+/// Checks that each bug breaks its invariant in a plan of its mode and kind, whose seed is in the file at `path`.
 #[cfg(feature = "planted-bugs")]
-fn assert_found(cases: &[(tribune_base::bug::Bug, Mode, Kind, &str)]) {
-    use tribune_base::bug::{self, Bug};
-
-    let is_missed = |&&(bug, mode, kind, id): &&(Bug, Mode, Kind, &str)| {
-        let mut plans = (0..3_000).map(|it| Plan::in_mode(mode, it, None, None)).filter(kind);
-        let breaks = |plan: &Plan| world::run(plan, false).violation.is_some_and(|it| it.id == id);
-        let seed = bug::with(bug, || plans.find(breaks)).map(|it| it.seed);
-        eprintln!("{bug:?}: {seed:?}");
-        seed.is_none()
-    };
-    let missed: Vec<_> = cases.iter().filter(is_missed).map(|it| (it.0, it.3)).collect();
-    assert_eq!(missed, [], "these bugs do not break their invariants");
+fn assert_found(path: &str, cases: &[(tribune_base::bug::Bug, Mode, Kind, &str)]) {
+    let mut seeds = RecordedSeeds::open(path);
+    for &(bug, mode, kind, id) in cases {
+        let run = |seed| {
+            let plan = Some(Plan::in_mode(mode, seed, None, None)).filter(kind)?;
+            world::run(&plan, false).violation
+        };
+        seeds.find(&format!("{bug:?} {mode} {id}"), 0..3_000, |seed| {
+            tribune_base::bug::violation_with(bug, seed, run).filter(|it| it.id == id)
+        });
+    }
+    seeds.finish();
 }

@@ -52,6 +52,24 @@ pub fn with<T>(bug: Bug, test: impl FnOnce() -> T) -> T {
     test()
 }
 
+/// Returns the violation that `run` finds at `seed` with `bug` planted.
+///
+/// # Panics
+///
+/// If that seed also has a violation without the bug.
+#[cfg(feature = "planted-bugs")]
+pub fn violation_with<T: std::fmt::Debug>(
+    bug: Bug,
+    seed: u64,
+    run: impl Fn(u64) -> Option<T>,
+) -> Option<T> {
+    let violation = with(bug, || run(seed))?;
+    if let Some(other) = run(seed) {
+        panic!("seed {seed} also fails without the bug {}: {other:?}", bug.id());
+    }
+    Some(violation)
+}
+
 /// Wraps `work` for another thread, so that the bug of this thread is planted there too.
 #[cfg(feature = "planted-bugs")]
 pub fn carry<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
@@ -447,4 +465,14 @@ fn a_bug_is_planted_only_while_its_test_runs() {
     assert_eq!(planted(), (false, false));
     let carried = with(Bug::R02, || carry(planted));
     assert_eq!(with(Bug::R01, carried), (false, true));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[should_panic = "seed 7 also fails without the bug R01"]
+fn a_violation_counts_for_a_bug_only_if_its_seed_passes_without_it() {
+    let run = |seed| (seed == 7 || seed == 6 && bug!(R01)).then_some("RI-1");
+    assert_eq!(violation_with(Bug::R01, 5, run), None);
+    assert_eq!(violation_with(Bug::R01, 6, run), Some("RI-1"));
+    violation_with(Bug::R01, 7, run);
 }

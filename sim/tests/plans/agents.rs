@@ -146,11 +146,13 @@ fn a_client_agent_asks_for_the_gossip_keys_if_only_other_members_reach_the_serve
 fn with_a_planted_bug_that_agent_keeps_the_old_gossip_key() {
     use tribune_base::bug::{self, Bug};
 
-    let breaks = |plan: Plan| {
-        let outcome = bug::with(Bug::S13, || tribune_sim::world::run(&plan, false));
-        outcome.violation.is_some_and(|it| it.id == "SE-7")
-    };
-    assert!((0..SEEDS).map(plan_with_two_missed_commands).any(breaks));
+    let mut seeds = tribune_golden::seeds::RecordedSeeds::open("tests/seeds/gossip-key.txt");
+    seeds.find("S13 SE-7", 0..SEEDS, |seed| {
+        let plan = plan_with_two_missed_commands(seed);
+        let run = |_| tribune_sim::world::run(&plan, false).violation;
+        bug::violation_with(Bug::S13, seed, run).filter(|it| it.id == "SE-7")
+    });
+    seeds.finish();
 }
 
 /// The moved servers know no client agent, so their key changes at once. To probe each of them would take an agent

@@ -106,9 +106,14 @@ fn a_plan_with_a_planted_bug_shrinks_to_its_operation_and_is_replayed() {
 
     let violation = |plan: &Plan| world::run(plan, false).violation.map(|it| it.id);
     let recovers = |it: &Item| matches!(it.what, Fault::Recover { .. });
-    let mut plans = (0..3_000).map(Plan::new).filter(|it| it.items.iter().any(recovers));
+    let mut seeds = tribune_golden::seeds::RecordedSeeds::open("tests/seeds/shrink.txt");
+    let plan = seeds.find("M15", 0..3_000, |seed| {
+        let plan = Some(Plan::new(seed)).filter(|it| it.items.iter().any(recovers))?;
+        bug::violation_with(Bug::M15, seed, |_| violation(&plan)).map(|_| plan)
+    });
+    seeds.finish();
+    let plan = plan.expect("a seed shows the bug");
     bug::with(Bug::M15, || {
-        let plan = plans.find(|it| violation(it).is_some()).expect("a seed shows the bug");
         let small = shrink::shrink(&plan, 40, |_| {}).expect("the plan breaks an invariant");
         let replayed = small.to_string().parse::<ReducedPlan>().expect("it can be parsed").plan();
         assert!(replayed.items.iter().any(recovers) && replayed.items.len() < plan.items.len());

@@ -32,17 +32,18 @@ fn for_each_seed(count: u64, run: impl Fn(u64)) {
     }
 }
 
-/// Checks that each bug breaks its invariant in one of the first seeds.
+/// Checks that each bug breaks its invariant in one of the first seeds, which is in the file at `path`.
 #[cfg(feature = "planted-bugs")]
-fn assert_caught(run: fn(u64) -> Outcome, bugs: &[(tribune_base::bug::Bug, &str)]) {
-    for (bug, id) in bugs {
-        let breaks = |seed| {
-            let panicked = std::panic::catch_unwind(|| run(seed)).err();
-            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
-        };
-        assert!(
-            tribune_base::bug::with(*bug, || (0..20).any(breaks)),
-            "{bug:?} does not break {id}"
-        );
+fn assert_caught(path: &str, run: fn(u64) -> Outcome, bugs: &[(tribune_base::bug::Bug, &str)]) {
+    let violation = |seed| {
+        let panicked = std::panic::catch_unwind(|| run(seed)).err()?;
+        Some(panicked.downcast_ref::<String>().cloned().unwrap_or_default())
+    };
+    let mut seeds = tribune_golden::seeds::RecordedSeeds::open(path);
+    for &(bug, id) in bugs {
+        seeds.find(&format!("{bug:?} {id}"), 0..20, |seed| {
+            tribune_base::bug::violation_with(bug, seed, violation).filter(|it| it.contains(id))
+        });
     }
+    seeds.finish();
 }

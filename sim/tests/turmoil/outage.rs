@@ -23,6 +23,7 @@ fn the_planted_bugs_that_lose_known_names_are_caught() {
     use tribune_base::bug::Bug;
 
     crate::assert_caught(
+        "tests/seeds/outage.txt",
         outage::run,
         &[
             (Bug::V11, "VW-5"),

@@ -23,6 +23,7 @@ fn the_planted_bugs_of_admission_control_are_caught() {
     use tribune_base::bug::Bug;
 
     crate::assert_caught(
+        "tests/seeds/overload.txt",
         overload::run,
         &[(Bug::O01, "AD-1"), (Bug::O02, "AD-2"), (Bug::O03, "AD-3"), (Bug::O04, "AD-4")],
     );

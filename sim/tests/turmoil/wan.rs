@@ -63,11 +63,10 @@ fn many_clients_that_arrive_at_once_get_responses() {
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn planted_bugs_between_datacenters_are_caught() {
     use tribune_base::bug::Bug;
-    use tribune_base::time::Duration;
 
+    let mut seeds = tribune_golden::seeds::RecordedSeeds::open("tests/seeds/wan.txt");
     for bug in [Bug::D01, Bug::D03, Bug::D04] {
-        let score = tribune_sim::bugs::search(bug, Duration::from_secs(120));
-        assert!(score.found.is_some(), "{score}");
-        eprintln!("planted {score}");
+        seeds.find(bug.id(), 0..50, |seed| tribune_sim::bugs::try_seed(bug, seed));
     }
+    seeds.finish();
 }

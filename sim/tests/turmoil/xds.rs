@@ -22,5 +22,9 @@ fn equal_seeds_give_equal_runs() {
 fn the_planted_bugs_that_keep_old_endpoints_are_caught() {
     use tribune_base::bug::Bug;
 
-    crate::assert_caught(xds::run, &[(Bug::P01, "XD-2"), (Bug::P03, "XD-4")]);
+    crate::assert_caught(
+        "tests/seeds/xds.txt",
+        xds::run,
+        &[(Bug::P01, "XD-2"), (Bug::P03, "XD-4")],
+    );
 }

@@ -1,9 +1,10 @@
 //! Compares the results of tests with files in the repository. `UPDATE_GOLDEN=1` writes these files.
-//! [`depth`] says how far tests search.
+//! [`depth`] says how far tests search, and [`seeds`] has the seeds of their planted bugs.
 
 #![forbid(unsafe_code)]
 
 pub mod depth;
+pub mod seeds;
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -1,15 +1,12 @@
 //! Checks that the random clusters find each planted bug.
 //!
-//! `SIM_SEEDS=5000 cargo test --profile sim -p tribune-raft --all-features --test random bugs -- --nocapture` prints
-//! which seed finds which bug. `RAFT_BUG=R01,R02` selects bugs. A shallow search has time for only the first ones.
+//! `seeds.txt` has the seed of each. `RAFT_BUG=R01,R02` selects bugs. A shallow search has time for only the first one.
 
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
-use std::{env, thread};
+use std::{env, panic};
 
 use tribune_base::bug::{self, Bug};
 use tribune_golden::depth;
+use tribune_golden::seeds::RecordedSeeds;
 
 use crate::world::Faults;
 use crate::{
@@ -53,45 +50,37 @@ fn planted_bugs_are_caught() {
         Bug::M03, Bug::M04, Bug::M05, Bug::M06, Bug::M07, Bug::M08, Bug::M10, Bug::S01, Bug::S02, Bug::S03,
         Bug::S04, Bug::S05,
     ];
-    panic::set_hook(Box::new(|_| {}));
-    let mut missed = Vec::new();
-    for (bug, found) in find_all(&bugs) {
-        if let Some(found) = found {
-            let Found { scenario, seed, failure, cpu } = found;
-            println!("planted {} | {scenario} {seed} | {cpu:.3}", bug.id());
-            println!("    {}: {failure}", bug.title());
-        } else {
-            println!("{:7} was not found", bug.id());
-            missed.push(bug.id());
+    // The panics that show a planted bug are expected.
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if !Bug::ALL.iter().any(|it| bug::is_planted(*it)) {
+            report(info);
         }
-    }
-    drop(panic::take_hook());
-    assert!(missed.is_empty(), "no run has found {missed:?}");
-}
-
-/// Runs the bugs in parallel. A bug is planted in one thread only.
-fn find_all(bugs: &[Bug]) -> Vec<(Bug, Option<Found>)> {
-    let count = depth::seeds(bugs.len() as u64) as usize;
-    let bugs: Vec<_> = match env::var("RAFT_BUG") {
-        Ok(ids) => {
-            bugs.iter().copied().filter(|bug| ids.split(',').any(|it| it == bug.id())).collect()
+    }));
+    let mut seeds = RecordedSeeds::open("tests/random/seeds.txt");
+    for bug in bugs {
+        let is_selected = match env::var("RAFT_BUG") {
+            Ok(ids) => ids.split(',').any(|it| it == bug.id()),
+            Err(_) => bug == bugs[0] || !depth::is_shallow(),
+        };
+        if !is_selected {
+            seeds.skip(bug.id());
+            continue;
         }
-        Err(_) => bugs.iter().copied().take(count).collect(),
-    };
-    let threads = thread::available_parallelism().map_or(1, Into::into);
-    let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            let (sender, next, bugs) = (sender.clone(), &next, &bugs);
-            scope.spawn(move || {
-                while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    sender.send((*bug, find(*bug))).expect("the test waits for all");
+        let scenarios: Vec<_> = SCENARIOS.iter().filter(|it| suits(it.0, bug)).collect();
+        let candidates = crate::chosen_seeds(RUNS_MAX / scenarios.len() as u64);
+        seeds.find(bug.id(), candidates, |seed| {
+            for (name, run) in &scenarios {
+                if let Some(failure) = bug::violation_with(bug, seed, |it| failure_of(*run, it)) {
+                    println!("planted {} | {name} {seed}", bug.id());
+                    println!("    {}: {failure}", bug.title());
+                    return Some(());
                 }
-            });
-        }
-    });
-    drop(sender);
-    results.into_iter().collect()
+            }
+            None
+        });
+    }
+    seeds.finish();
 }
 
 /// A bug that needs many seeds is searched only in the scenario that shows it.
@@ -103,33 +92,10 @@ fn suits(scenario: &str, bug: Bug) -> bool {
     }
 }
 
-/// Finds the first run that fails with `bug`.
-fn find(bug: Bug) -> Option<Found> {
-    let start = thread_time();
-    let scenarios: Vec<_> = SCENARIOS.iter().filter(|it| suits(it.0, bug)).collect();
-    for seed in crate::chosen_seeds(RUNS_MAX / scenarios.len() as u64) {
-        for (scenario, run) in &scenarios {
-            let failed = panic::catch_unwind(AssertUnwindSafe(|| bug::with(bug, || run(seed))));
-            let Err(payload) = failed else { continue };
-            let failure = payload.downcast_ref::<String>().map(String::as_str);
-            let failure = failure.or_else(|| payload.downcast_ref::<&str>().copied());
-            let failure = failure.unwrap_or_default().lines().next().unwrap_or_default().to_owned();
-            return Some(Found { seed, scenario, failure, cpu: thread_time() - start });
-        }
-    }
-    None
-}
-
-struct Found {
-    seed: u64,
-    scenario: &'static str,
-    failure: String,
-    /// Processor seconds.
-    cpu: f64,
-}
-
-/// The processor time of this thread in seconds, if the system reports it.
-fn thread_time() -> f64 {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    stat.split(' ').next().and_then(|it| it.parse::<f64>().ok()).unwrap_or(0.0) / 1e9
+/// The first line of the message with which a run panics.
+fn failure_of(run: fn(u64), seed: u64) -> Option<String> {
+    let payload = panic::catch_unwind(|| run(seed)).err()?;
+    let failure = payload.downcast_ref::<String>().map(String::as_str);
+    let failure = failure.or_else(|| payload.downcast_ref::<&str>().copied());
+    Some(failure.unwrap_or_default().lines().next().unwrap_or_default().to_owned())
 }

@@ -318,7 +318,7 @@ fn run(seed: u64, faults: Faults) {
     world.expect_progress();
 }
 
-/// The seeds of a search that has `full` of them in CI.
+/// The seeds of a search that has `full` of them at full depth.
 fn seeds(full: u64) -> Vec<u64> {
     chosen_seeds(tribune_golden::depth::seeds(full))
 }

@@ -102,8 +102,12 @@ impl Agent {
             }
             if self.is_acting() {
                 let Backlog { inputs, results } = std::mem::take(&mut self.backlog);
-                results.into_iter().for_each(|it| self.on_call_result(it));
-                inputs.into_iter().for_each(|it| self.handle(self.cx.now(), it));
+                for result in results {
+                    self.on_call_result(result);
+                }
+                for input in inputs {
+                    self.handle(self.cx.now(), input);
+                }
             }
         }
         let Self { cx, membership, copies, home, .. } = self;

@@ -367,6 +367,16 @@ catalogue! {
     I06 "a replicator follows a source that was rebuilt without its data" Planted;
     I07 "an expired certificate does not help its node to join again" Planted;
     I08 "a new member accepts any cluster that contacts its address" Planted;
+    I09 "of two processes with one id, the older one stays, regardless of the log" Planted;
+    I10 "a server counts the vote of a process that its log has superseded" Planted;
+    I11 "a follower does not compare its committed entries with those of the leader" Planted;
+    I12 "a restart forgets which entries are committed" Planted;
+    I13 "a client agent uses the servers of an earlier generation" Planted;
+    I14 "a server that a recovery has left out keeps serving" Planted;
+    I15 "a client agent returns to a cluster that a restore has superseded" Planted;
+    I16 "one server stores another value for a key" Planted;
+    I17 "servers do not compare their states" Planted;
+    I18 "servers with older disks use a term again" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

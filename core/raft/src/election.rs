@@ -93,7 +93,8 @@ impl Node {
     pub(crate) fn can_start_election(&self) -> bool {
         let at = self.log.configuration_index();
         let had_vote = self.commit < at && self.log.configuration_at(at.prev()).is_voter(self.id);
-        (self.configuration().is_voter(self.id) || had_vote) && !self.is_installing()
+        let has_vote = self.configuration().is_voter(self.id) || had_vote;
+        has_vote && !self.is_installing() && !self.is_halted
     }
 
     /// Whether this server forgets its leader after an election timeout of silence, also if it has no vote.
@@ -156,7 +157,7 @@ impl Node {
     pub(crate) fn start_election(&mut self, transfer: Option<u64>) {
         self.fail_reads();
         self.restart_election_timer();
-        self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(self.id) };
+        self.hard_state = HardState { term: self.next_term(), vote: Some(self.id) };
         self.agreed = Index(0);
         // `persisted` counts this server's own vote when it is durable.
         let votes = self.absent_voter().map(|it| (it, false)).into_iter().collect();

@@ -1,5 +1,7 @@
 //! A follower: it appends the leader's entries and answers its heartbeats (paper, section 5.3).
 
+use std::iter;
+
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId, Term};
 
@@ -35,6 +37,9 @@ impl Node {
         self.follow(from, None);
         let term = self.hard_state.term;
         let Some(last_new) = last_index(prev_log, &entries, term) else { return };
+        if self.halt_if_contradicted(iter::once(prev_log).chain(entries.iter().map(|it| it.id))) {
+            return;
+        }
         if !self.has_previous(prev_log) {
             let hint = self.log.last_at_most(prev_log.index, prev_log.term);
             let result = Appended::Conflict { prev: prev_log.index, hint };
@@ -48,7 +53,7 @@ impl Node {
     }
 
     /// Whether this log has the entry `prev_log`. The leader has all entries that are committed here
-    /// (Leader Completeness), so there is nothing to compare up to the commit index.
+    /// (Leader Completeness), also those that this server has compacted.
     fn has_previous(&self, prev_log: LogId) -> bool {
         prev_log.index <= self.commit
             || self.log.contains(prev_log)

@@ -65,7 +65,7 @@
 //! [`Node::step`] processes all messages. `election` has the votes, `replication` the leader's side of the
 //! log, and `follower` the other side. `disk` has the order between flushes and messages. `probe` detects a
 //! failed leader before the election timeout. `repair` restricts the vote of a server that may have lost entries.
-//! `planted` has bugs that tests switch on; skip it.
+//! `divergence` halts one whose committed entries contradict the leader. `planted` has bugs that tests switch on; skip it.
 
 #![forbid(unsafe_code)]
 
@@ -74,6 +74,7 @@ mod config;
 mod configuration;
 mod disk;
 mod disk_stall;
+mod divergence;
 mod election;
 mod entry;
 mod error;

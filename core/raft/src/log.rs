@@ -22,6 +22,8 @@ pub(crate) struct Log {
     configurations: Vec<(Index, Configuration)>,
     /// The configuration that an operator has put in force, and the index up to which others are older.
     forced: Option<(Index, Configuration)>,
+    /// Of the newest terms before `base`, the first entry that this log has had. Invariant: ascending.
+    compacted_terms: Vec<LogId>,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,7 @@ impl Log {
             slots: VecDeque::new(),
             configurations: vec![(snapshot.last.index, configuration)],
             forced: None,
+            compacted_terms: Vec::new(),
         }
     }
 
@@ -106,7 +109,12 @@ impl Log {
             return;
         }
         let (Some(term), end) = (self.term(through), self.end(through)) else { return };
-        self.slots.drain(..(through.0 - self.base.index.0) as usize);
+        for Slot { entry, .. } in self.slots.drain(..(through.0 - self.base.index.0) as usize) {
+            if self.compacted_terms.last().is_none_or(|it| it.term < entry.id.term) {
+                self.compacted_terms.push(entry.id);
+            }
+        }
+        self.compacted_terms.drain(..self.compacted_terms.len().saturating_sub(TERMS_KEPT));
         // The log is much longer after a restart than later.
         if self.slots.len().max(SLOTS_KEPT) < self.slots.capacity() / 4 {
             self.slots.shrink_to(SLOTS_KEPT);
@@ -115,6 +123,14 @@ impl Log {
         self.base_end = end;
         let later = self.configurations.partition_point(|(at, _)| *at <= through);
         self.configurations.drain(..later.saturating_sub(1));
+    }
+
+    pub(crate) fn compacted_terms(&self) -> &[LogId] {
+        &self.compacted_terms
+    }
+
+    pub(crate) fn set_compacted_terms(&mut self, terms: Vec<LogId>) {
+        self.compacted_terms = terms;
     }
 
     /// Whether `id` is the only voter in every configuration since the last snapshot.
@@ -274,6 +290,9 @@ impl Log {
         self.slots.get(usize::try_from(at).ok()?)
     }
 }
+
+/// How many discarded terms a log remembers.
+const TERMS_KEPT: usize = 16;
 
 /// The capacity that the log keeps when it releases memory.
 const SLOTS_KEPT: usize = 1 << 15;

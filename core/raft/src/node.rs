@@ -57,6 +57,13 @@ pub struct Node {
     /// The last entry that this server has appended as a leader since its start.
     pub(crate) last_created: Option<LogId>,
     pub(crate) repair: Option<Repair>,
+    /// An entry that was committed before the start.
+    pub(crate) assumed_commit: LogId,
+    /// The lowest term of an election, until this server has had a leader.
+    pub(crate) unused_term: Term,
+    pub(crate) divergence: Option<LogId>,
+    /// Invariant: a halted server is a follower without a leader.
+    pub(crate) is_halted: bool,
 
     /// Flushes in progress, and the messages that wait for them.
     pub(crate) disk: Disk,
@@ -140,6 +147,10 @@ impl Node {
             agreed: Index(0),
             last_created: None,
             repair: None,
+            assumed_commit: LogId::default(),
+            unused_term: Term(0),
+            divergence: None,
+            is_halted: false,
             disk,
             reads,
             snapshot,
@@ -189,7 +200,7 @@ impl Node {
     /// Processes a message from a peer.
     pub fn step(&mut self, now: Instant, from: ServerId, message: Message) {
         self.advance(now);
-        if from == self.id || self.is_disruptive(&message) {
+        if from == self.id || self.is_halted || self.is_disruptive(&message) {
             return;
         }
         // A newer term always makes this server a follower. The sender of an older term gets a response

@@ -133,7 +133,10 @@ impl Node {
         if data.is_empty() && 0 < offset {
             return;
         }
-        let meta = outgoing.meta.clone();
+        let (meta, matched) = (outgoing.meta.clone(), progress.matched);
+        if offset == 0 {
+            self.show_compacted_terms(to, matched);
+        }
         let message = Message::InstallSnapshot { term, meta, offset, data, done };
         self.outputs.push_back(Output::Send { to, message });
         self.check_invariants();
@@ -185,7 +188,7 @@ impl Node {
     ) {
         self.follow(from, None);
         let last = meta.last;
-        if self.is_installing() {
+        if self.is_installing() || self.halt_if_contradicted([last]) {
             return;
         }
         if self.has_applied(last) {
@@ -265,7 +268,7 @@ impl Node {
     /// Asks the caller to install the snapshot once it is complete.
     pub(crate) fn install_if_complete(&mut self) {
         let Some(incoming) = &self.incoming else { return };
-        if !incoming.is_complete() || incoming.is_installing {
+        if !incoming.is_complete() || incoming.is_installing || self.is_halted {
             return;
         }
         if self.has_applied(incoming.meta.last) {

@@ -145,8 +145,8 @@ impl Node {
     }
 
     /// The latest time at which this server had committed everything that was committed in the group, by
-    /// its own clock. A heartbeat may have been on its way for two intervals. `None` if never since the start.
-    /// Has no meaning while there is a [lease](Self::lease_until).
+    /// its own clock. A heartbeat may have been on its way for two intervals. `None` if never since the start,
+    /// or while it is halted. Has no meaning while there is a [lease](Self::lease_until).
     pub fn current_as_of(&self) -> Option<Instant> {
         if let RoleState::Leader(leader) = &self.role
             && leader.term_start <= self.commit
@@ -154,7 +154,7 @@ impl Node {
         {
             return Some(self.quorum_round(leader).sent.max(leader.elected_at));
         }
-        self.commit_freshness.current_as_of()
+        self.commit_freshness.current_as_of().filter(|_| !self.is_halted)
     }
 
     /// The target of the leadership transfer in progress.

@@ -42,6 +42,8 @@ struct Cluster {
     config: Option<Config>,
     servers: BTreeMap<ServerId, Server>,
     inboxes: BTreeMap<ServerId, VecDeque<(ServerId, Message)>>,
+    /// Earlier copies of disks.
+    copies: BTreeMap<ServerId, Restored>,
     /// The server whose disk is stalled.
     stalled: Option<ServerId>,
     /// Whether the transcript shows heartbeats.
@@ -66,6 +68,7 @@ impl Cluster {
     /// * `restore ID term=T TERM..`: starts one of seven servers with entries of these terms.
     /// * `crash ID`: restarts a server with what was persisted.
     /// * `damage ID COUNT`: the same, but the last entries are lost, and the server knows that some may be.
+    /// * `copy ID`, `revert ID`: copies a disk, and restarts the server with that copy.
     /// * `recover ID MEMBER..`: recovers the group with these members, after a crash.
     ///
     /// Disk and network:
@@ -129,6 +132,11 @@ impl Cluster {
             "forge" => self.forge(&words[1..]),
             "heartbeats" => self.heartbeats = words[1] == "on",
             "crash" => self.crash(id(words[1])),
+            "copy" => {
+                let at = id(words[1]);
+                self.copies.insert(at, self.servers[&at].disk.clone());
+            }
+            "revert" => self.add(id(words[1]), self.copies[&id(words[1])].clone()),
             "damage" => {
                 let at = id(words[1]);
                 let mut disk = self.servers[&at].disk.clone();
@@ -433,7 +441,10 @@ impl Cluster {
 
     fn state(&mut self) {
         for (id, Server { node, .. }) in &self.servers {
-            let role = role(node.role(), node.leader(), *id);
+            let role = match node.divergence() {
+                Some(committed) => format!("halted at {committed}"),
+                None => role(node.role(), node.leader(), *id),
+            };
             let (term, last, commit) = (node.term(), node.last(), node.commit());
             writeln!(self.out, "{id}: {role} term={term} last={last} commit={commit}").unwrap();
         }

@@ -416,6 +416,7 @@ impl World {
             self.perform(id, output);
         }
         let node = self.servers[&id].node.as_ref().unwrap();
+        assert_eq!(node.divergence(), None, "a leader contradicts what {id} has committed");
         if self.recovery.is_some() && node.is_configuration_settled() {
             self.recovered.insert(id);
         }

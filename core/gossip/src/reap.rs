@@ -2,13 +2,27 @@
 
 use tribune_base::time::Duration;
 
-use crate::member::{Record, Status};
+use crate::member::{Identity, Member, Record, State, Status};
 use crate::member_table::Slot;
 use crate::output::Change;
 use crate::pool::Pool;
 use crate::state::Intent;
 
 impl Pool {
+    /// Lists a member as failed that the caller knows from elsewhere, unless this pool has its name or its id. Any
+    /// news of the member replaces this, and other members learn of it when they compare their lists.
+    pub fn add_failed(&mut self, identity: Identity) {
+        if self.members.find(&identity.name).or_else(|| self.members.find_id(identity.id)).is_some()
+        {
+            return;
+        }
+        let member = Member { status: Status::Failed, ..Member::new(identity, 0) };
+        let slot =
+            self.members.insert(Record { state: State::Dead, ..Record::alive(member, self.now) });
+        self.gone.insert(slot);
+        self.report(Change::Failed, slot);
+    }
+
     /// Forgets members that have been dead for too long, and early updates about members that never
     /// joined.
     pub(crate) fn reap(&mut self) {

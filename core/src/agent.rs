@@ -1,6 +1,7 @@
 //! One agent: its components, and the events that pass between them.
 
 mod access;
+mod direct;
 mod findings;
 mod forward;
 mod identity;
@@ -17,7 +18,6 @@ use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_gossip::Member;
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
 use tribune_state::receipt::Mark;
@@ -32,7 +32,9 @@ use crate::cx::{Cx, TRAVEL_MAX};
 use crate::event::Event;
 use crate::formats::Formats;
 use crate::identity::copies::Copies;
+use crate::identity::files::Files;
 use crate::identity::home::Home;
+use crate::identity::incarnation::ClientMoves;
 use crate::input::Input;
 use crate::leave::Leave;
 use crate::local::LocalSync;
@@ -48,6 +50,7 @@ use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
+use crate::server::comparison::{HashJob, StateHash};
 use crate::stats;
 use crate::view::{View, ViewVersion};
 
@@ -62,6 +65,8 @@ pub struct Agent {
     claims: Claims,
     copies: Copies,
     home: Home,
+    /// The moves of a client agent.
+    moves: ClientMoves,
     backlog: identity::Backlog,
     events: UserEvents,
     tokens: Tokens,
@@ -118,21 +123,21 @@ impl Agent {
         let (formats, event) = Formats::new(cap, &store, &raft);
         let mut cx = Cx::new(config, formats, rng, &mut wan_rng, now);
         event.into_iter().for_each(|it| cx.event(Event::Format(it)));
-        let home = Home::new(&mut cx, &mut files);
-        let registered = (files, services, checks);
+        let identity = Files::take(&mut files);
+        let (home, moves) = (Home::new(&mut cx, &identity), ClientMoves::new(&mut cx, &identity));
+        let mut local = LocalSync::new(cx.config(), (files, services, checks), seed, now);
         let is_server = cx.config().server;
         let news = News::new(&cx, &store, &raft);
-        let server =
-            is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed)));
+        let server = is_server.then(|| {
+            Box::new(Server::new(&mut cx, &mut local, (store, raft), &identity, recover, seed))
+        });
         let configured = cx.directory.member_address(cx.config().id.into());
-        let former = if is_server {
-            configured.and_then(|it| it.parse().ok())
-        } else {
-            home.stored_address()
-        };
+        let former =
+            if is_server { configured.and_then(|it| it.parse().ok()) } else { moves.address() };
         let mut this = Self {
-            copies: Copies::new(&mut cx, Rng::stream(seed, "run").draw(), former),
+            copies: Copies::new(&cx, Rng::stream(seed, "run").draw(), former),
             home,
+            moves,
             backlog: identity::Backlog::default(),
             membership: Membership::new(&cx, pool_seeds),
             claims: Claims::default(),
@@ -142,7 +147,7 @@ impl Agent {
             news,
             lookups: Lookups::default(),
             shared_queries: SharedQueries::default(),
-            local: LocalSync::new(cx.config(), registered, seed, now),
+            local,
             leave: None,
             has_queued_by_wait: false,
             server,
@@ -152,6 +157,7 @@ impl Agent {
             this.local.on_tokens_changed(&this.cx);
         }
         this.announce();
+        this.ask_former_address(true);
         this
     }
 
@@ -242,12 +248,12 @@ impl Agent {
 
     /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let Self { cx, membership, events, local, leave, server, .. } = self;
-        cx.advance(now);
-        if !self.copies.may_act() {
-            return cx.handle_call_timeout();
+        self.cx.advance(now);
+        self.handle_identity_timeout();
+        if !self.is_acting() {
+            return self.cx.handle_call_timeout();
         }
-        self.copies.handle_timeout(now, local);
+        let Self { cx, membership, events, local, leave, server, .. } = self;
         if let Some(server) = server {
             server.handle_raft_timeout(cx);
         }
@@ -265,8 +271,9 @@ impl Agent {
         }
         events.handle_timeout(cx);
         if let Some(server) = server {
-            server.handle_timeout(cx, membership, leave.is_some());
+            server.handle_timeout(cx, membership, local, leave.is_some());
         } else {
+            self.moves.handle_timeout(cx, local);
             self.lookups.handle_timeout(cx);
             self.shared_queries.handle_timeout(cx);
         }
@@ -276,7 +283,7 @@ impl Agent {
     /// When [`handle_timeout`](Self::handle_timeout) has to be called.
     pub fn poll_timeout(&self) -> Instant {
         if !self.is_acting() {
-            return self.cx.poll_call_timeout();
+            return self.cx.poll_call_timeout().min(self.copies.poll_timeout());
         }
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
         let role = match &self.server {
@@ -285,6 +292,7 @@ impl Agent {
                 .lookups
                 .poll_timeout()
                 .min(self.shared_queries.poll_timeout())
+                .min(self.moves.poll_timeout())
                 .min(self.tokens.poll_timeout(&self.cx)),
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
@@ -352,7 +360,7 @@ impl Agent {
             }
         }
         if let Some(server) = &mut self.server {
-            any |= server.compare_servers(&mut self.cx, &mut self.membership);
+            any |= server.compare_servers(&mut self.cx, &mut self.membership, &mut self.local);
             any |= server.advance_locks(&mut self.cx);
             server.repeat_early_comparison(&self.cx, &mut self.local);
             server.send_queued(&mut self.cx);
@@ -522,13 +530,13 @@ impl Agent {
                 let reply = membership.on_exchange(cx, pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
-            (rpc::Call::Meet(meeting), _) => {
-                self.copies.on_call(cx, &mut self.local, peer, &meeting)
-            }
+            (rpc::Call::Meet(meeting), _) => self.on_meeting(peer, &meeting),
             (rpc::Call::Findings(node), _) if node != cx.config().name => Err(RpcError::Denied),
             (rpc::Call::Findings(_), _) => Ok(rpc::Reply::Findings(self.announced_findings())),
             (rpc::Call::Identify, Some(_)) => Ok(membership.identity(self.news.evictions(cx))),
-            (call, Some(server)) => return server.on_call(cx, membership, (id, peer), call),
+            (call, Some(server)) => {
+                return server.on_call(cx, membership, &mut self.local, (id, peer), call);
+            }
             (_, None) => Err(RpcError::Denied),
         };
         self.cx.push(Output::Respond { to: id, result });
@@ -551,7 +559,7 @@ impl Agent {
                     self.on_server_confirmed(&member);
                 }
             }
-            (Origin::Meeting(errand), _) => self.copies.on_reply(cx, local, errand, result.ok()),
+            (Origin::Meeting(errand), _) => self.on_meeting_reply(errand, result.ok()),
             (Origin::ClusterKeys(id), _) => match result {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
                 Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
@@ -576,7 +584,12 @@ impl Agent {
             (Origin::Poll(it), _) => {
                 self.lookups.on_result(cx, (membership, local.services()), it, result);
             }
-            (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
+            (Origin::ReadCatalog(id), _) => {
+                if result.is_ok() {
+                    self.moves.on_served(cx, local);
+                }
+                local.on_catalog_result(cx, id, result);
+            }
             (Origin::Removal, _) => {
                 if let Some(leave) = leave {
                     leave.on_removal(cx, result.and_then(rpc::Reply::into_response));
@@ -614,12 +627,31 @@ impl Agent {
         self.leave.take_if(|it| it.has_failed());
     }
 
+    /// Whether other agents should call another server.
+    fn is_leaving(&self) -> bool {
+        self.leave.is_some() || self.server.as_ref().is_some_and(|it| it.raft().is_halted())
+    }
+
+    /// The next state to hash, on a thread that may take long. Pass the result to [`on_hashed`](Self::on_hashed). A
+    /// server whose shell never asks takes no part in the comparison of states.
+    pub fn poll_hash_job(&mut self) -> Option<HashJob> {
+        self.server.as_mut()?.poll_hash_job()
+    }
+
+    /// A [`HashJob`] has run.
+    pub fn on_hashed(&mut self, now: Instant, hash: StateHash) {
+        self.cx.advance(now);
+        if let Some(server) = &mut self.server {
+            server.on_hashed(&mut self.cx, &mut self.local, hash);
+        }
+    }
+
     /// The version of the [view](Self::view). It changes whenever the view does.
     pub fn version(&self) -> ViewVersion {
         let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
         let coordinates = self.cx.directory.coordinates_version();
         let security = self.cx.security_version();
-        let (local_views, is_leaving) = (self.lookups.version(), self.leave.is_some());
+        let (local_views, is_leaving) = (self.lookups.version(), self.is_leaving());
         ViewVersion { coordinates, security, local_views, is_leaving, ..version }
     }
 
@@ -629,7 +661,7 @@ impl Agent {
         View {
             context: Arc::clone(&cx.config().context),
             is_server: server.is_some(),
-            is_leaving: self.leave.is_some(),
+            is_leaving: self.is_leaving(),
             started: cx.config().started,
             snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),
             logged: self.news.logged().cloned(),
@@ -658,90 +690,6 @@ impl Agent {
     /// [origin](Self::origin).
     pub fn clusters(&self) -> &[ClusterId] {
         self.server.as_ref().map_or(&[], |it| &it.raft().configuration().clusters)
-    }
-}
-
-/// Access without HTTP, for simulators and tests.
-impl Agent {
-    fn server(&self) -> &Server {
-        self.server.as_ref().expect("the agent is a client agent")
-    }
-
-    /// The Raft state of this server.
-    ///
-    /// # Panics
-    ///
-    /// The agent is a client agent.
-    pub fn raft(&self) -> &raft::Node {
-        self.server().raft()
-    }
-
-    /// The replicated state, as far as this server has applied it.
-    ///
-    /// # Panics
-    ///
-    /// The agent is a client agent.
-    pub fn store(&self) -> &Store {
-        self.server().store()
-    }
-
-    /// Proposes a change of the Raft configuration.
-    ///
-    /// # Errors
-    ///
-    /// As [`raft::Node::propose_configuration`].
-    ///
-    /// # Panics
-    ///
-    /// The agent is a client agent.
-    pub fn change_configuration(
-        &mut self,
-        now: Instant,
-        change: raft::Change,
-    ) -> Result<(), raft::ChangeError> {
-        self.cx.advance(now);
-        let server = self.server.as_mut().expect("the agent is a client agent");
-        server.consensus_mut().change(&mut self.cx, change).map(drop)
-    }
-
-    /// Transfers the leadership to `to`, or to the voter with the most complete log.
-    ///
-    /// # Errors
-    ///
-    /// As [`raft::Node::transfer`].
-    ///
-    /// # Panics
-    ///
-    /// The agent is a client agent.
-    pub fn transfer(
-        &mut self,
-        now: Instant,
-        to: Option<ServerId>,
-    ) -> Result<(), raft::TransferError> {
-        self.cx.advance(now);
-        let server = self.server.as_mut().expect("the agent is a client agent");
-        server.consensus_mut().update(&mut self.cx, |raft, now| raft.transfer(now, to))
-    }
-
-    /// The services and checks that are registered with this agent.
-    pub const fn local(&self) -> &LocalServices {
-        self.local.services()
-    }
-
-    /// The members of the LAN pool.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.membership.lan().members()
-    }
-
-    /// Whether a request is a blocking query that waits for a change of the data, and not for a leader or a
-    /// quorum.
-    pub fn is_parked(&self, id: RequestId) -> bool {
-        self.cx.pending.is_parked(id)
-    }
-
-    /// The number of requests without a reply.
-    pub fn waiting(&self) -> usize {
-        self.cx.pending.len()
     }
 }
 

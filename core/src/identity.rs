@@ -1,31 +1,72 @@
-//! An agent's own part in the rule of identity, which `identity.rs` of [`tribune_gossip`] states and explains.
+//! Who is who: which process is a node, and which cluster is a datacenter.
 //!
-//! | module | decides |
-//! | --- | --- |
-//! | `copies` | which of two processes with one id stops |
-//! | `home` | which cluster a client agent belongs to |
+//! Gossip grants a name or an id when its holder does not answer (`identity.rs` of [`tribune_gossip`]). A frozen or
+//! stopped holder may return, so that is not enough. Two numbers from the log order the claims, and **the lower one
+//! yields**.
 //!
-//! A server finds its cluster and its former address in its Raft configuration. A client agent stores both below
-//! [`DIRECTORY`], and expects these files among the [restored ones](crate::Restored::files).
+//! # The incarnation of a node
+//!
+//! A server's incarnation is its address in the Raft configuration, and the log after that. An acknowledged write
+//! survives the return of any old process, because:
+//!
+//! 1. The write is on a majority of the disks that the leader has sent it to. So only a disk that was copied *from*
+//!    can lack a write that its server has acknowledged.
+//! 2. A copy runs at another address, which the leader commits. From then on, the old disk neither has that entry nor
+//!    has it run at that address. The copy has done the latter, also if the entry never reaches it.
+//! 3. A server sends Raft messages for a voter to the address in its own log, or to a process that has shown one of
+//!    these two things (`server/moves.rs`). A vote needs a message in each direction. So a server that has the entry
+//!    elects no leader together with the old disk.
+//! 4. If two processes meet, the one with the shorter log stops (`copies.rs`). It has acknowledged nothing that the
+//!    other lacks. A copy of a running server gets no entries, and so never has the longer log.
+//!
+//! A client agent has no log. It counts its moves on its disk, each after a server has accepted it there.
+//!
+//! # The generation of a cluster
+//!
+//! Each recovery adds an id to the Raft configuration, and each restore raises the index of the state. Servers announce
+//! both once their logs have them (`generation.rs`). A client agent stores the highest generation that it has seen, and
+//! calls no server of a lower one (`home.rs`). A server of a lower one halts (`server/halt.rs`).
+//!
+//! # What cannot be detected
+//!
+//! Step 3 needs a server that knows of the move. The old disk and servers that have missed the move can form a majority
+//! while the others are down or cut off. A leader could wait until most of the other voters have the entry, but then
+//! neither all servers could move at once, nor one while another is down. An old disk at the same address looks like a
+//! restart. In both cases, a server that has the lost entries halts when it meets the new leader, and keeps them.
+//!
+//! Likewise, a generation fences only those that have met it. A restore into new servers begins another cluster, which
+//! only the addresses to join connect with the old one.
+//!
+//! # Files
+//!
+//! A client agent stores what it knows below [`DIRECTORY`], and a server below [`SERVER_DIRECTORY`]. Both expect these
+//! files among the [restored ones](crate::Restored::files).
 
 pub(crate) mod copies;
-mod files;
+pub(crate) mod files;
+pub(crate) mod generation;
 pub(crate) mod home;
+pub(crate) mod incarnation;
 
 use std::net::SocketAddr;
 
 use minicbor::{Decode, Encode};
-use tribune_base::id::{ClusterId, NodeId};
+use tribune_base::id::{ClusterId, NodeId, Term};
 use tribune_base::time::Duration;
+
+use self::incarnation::{Incarnation, Lineage};
 
 /// The folder in the data directory of a client agent.
 pub const DIRECTORY: &str = "identity";
 
-/// One process of an agent, from its start to its end.
+/// The folder in the data directory of a server. Its files hold only for the log beside it.
+pub const SERVER_DIRECTORY: &str = "raft/status";
+
+/// One process of an agent, from its start to its end. Release 0.2.0 sends only the fields up to `seen`.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Run {
     #[n(0)]
-    id: NodeId,
+    pub(crate) id: NodeId,
     #[n(1)]
     name: String,
     #[n(2)]
@@ -41,6 +82,15 @@ pub struct Run {
     /// The nonce of the run that it was just shown. This proves that the two have run at the same time.
     #[n(6)]
     seen: Option<u64>,
+    #[n(7)]
+    incarnation: Option<Incarnation>,
+    /// `None` for a client agent.
+    #[n(8)]
+    pub(crate) lineage: Option<Lineage>,
+    /// Whether the process leaves or stops.
+    #[n(9)]
+    #[cbor(default)]
+    is_stopping: bool,
 }
 
 /// Asks an agent for its [`Run`], and may show it another one with its id.
@@ -51,4 +101,15 @@ pub struct Meeting {
     pub(crate) node: Option<String>,
     #[n(1)]
     rival: Option<Run>,
+    /// The server with this id and name has to stop, because the leader of this term has given its name to another
+    /// voter. A server that knows a later term ignores that: the leader may have been frozen since before it has joined.
+    #[n(2)]
+    replaced: Option<(NodeId, String, Term)>,
+}
+
+impl Meeting {
+    /// Tells a server that another member has its name.
+    pub(crate) fn for_replaced(id: NodeId, name: &str, term: Term) -> Self {
+        Self { replaced: Some((id, name.to_owned(), term)), ..Self::default() }
+    }
 }

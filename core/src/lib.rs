@@ -96,6 +96,6 @@ pub use pool_kind::PoolKind;
 pub use render::{Answer, Answers, Pieces, Question, RenderJob, Rendered, Uncached, digest};
 pub use reply::{Reply, Restart};
 pub use request::{Arrival, Attempt, Step};
-pub use server::bootstrap;
+pub use server::{bootstrap, comparison};
 pub use tracking::Tracking;
 pub use view::{Freshness, View, ViewVersion};

@@ -23,7 +23,9 @@ use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{NodeId, ServerId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_gossip::{Change, ExchangeId, Member, MemberEvent, Sighting, Status};
+use tribune_gossip::{
+    Change, ExchangeId, Identity, Member, MemberEvent, ORIGIN_TAG, Sighting, Status,
+};
 
 use crate::cx::Cx;
 use crate::pending::RequestId;
@@ -51,6 +53,8 @@ pub(crate) struct Membership {
     keyring_requests: KeyringRequests,
     /// The addresses of this datacenter that the agent was last told to join, and whether each has ever answered.
     told: BTreeMap<SocketAddr, bool>,
+    /// Whether the configuration names such addresses, and no attempt to join them has ended.
+    awaits_first_join: bool,
 }
 
 impl Membership {
@@ -64,6 +68,7 @@ impl Membership {
             wan_failures: BTreeMap::new(),
             keyring_requests: KeyringRequests::default(),
             told: BTreeMap::new(),
+            awaits_first_join: false,
         }
     }
 
@@ -169,6 +174,8 @@ impl Membership {
         let event = self.pool_mut(pool)?.poll(cx)?;
         if let PoolEvent::Joined(_, outcome) = &event {
             self.told.iter_mut().for_each(|it| *it.1 |= outcome.joined.contains(it.0));
+            let has_ended = |it| outcome.joined.contains(it) || outcome.silent.contains(it);
+            self.awaits_first_join &= !self.told.keys().any(has_ended);
         }
         Some(event)
     }
@@ -201,6 +208,30 @@ impl Membership {
             .iter()
             .find(|(addr, has_answered)| !**has_answered && !is_known(**addr))
             .map(|it| *it.0)
+    }
+
+    /// The configuration names addresses of this datacenter, which the shell has yet to look up.
+    pub(crate) fn await_join_addresses(&mut self) {
+        self.awaits_first_join = true;
+        self.set_join_addresses(&[]);
+    }
+
+    /// Whether those addresses have not been tried yet.
+    pub(crate) const fn awaits_first_join(&self) -> bool {
+        self.awaits_first_join
+    }
+
+    /// Lists a node of this datacenter as a failed client agent.
+    pub(crate) fn add_failed(&mut self, cx: &Cx, name: &str, id: NodeId, addr: SocketAddr) {
+        let tags = [
+            ("dc", cx.config().datacenter.clone()),
+            ("id", id.to_string()),
+            ("role", "node".to_owned()),
+        ];
+        let tags = tags.into_iter().chain(cx.origin.map(|it| (ORIGIN_TAG, it.to_string())));
+        let tags: BTreeMap<Arc<str>, Arc<str>> =
+            tags.map(|(name, it)| (name.into(), it.into())).collect();
+        self.lan.add_failed(Identity::new(name, id, addr, tags));
     }
 
     /// Sets the addresses in the configuration, at which this agent expects its cluster.

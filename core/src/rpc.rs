@@ -14,6 +14,7 @@
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
 //! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
 //! | [`Meet`](Call::Meet) | servers, and agents with the same id | yes | bulk | the run of the agent |
+//! | [`Compare`](Call::Compare) | the leader | yes | control | the hash of the state |
 //! | [`GossipKeys`](Call::GossipKeys) | servers of this cluster | yes | control | the keys |
 //! | [`Keyring`](Call::Keyring) | members of the pool | yes | bulk, WAN | the operation |
 //!
@@ -45,6 +46,7 @@ use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
+use crate::comparison::{Compared, Comparison};
 use crate::identity::{Meeting, Run};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
@@ -152,9 +154,12 @@ pub enum Call {
     /// Return what this server announces in the LAN pool.
     #[n(25)]
     Identify,
-    /// Return the run of this agent, and stop if another one with its id is older.
+    /// Return the run of this agent, and stop if it has to yield to another one.
     #[n(28)]
     Meet(#[n(0)] Box<Meeting>),
+    /// Return the hash of the state at an index, or halt because that differs.
+    #[n(32)]
+    Compare(#[n(0)] Box<Comparison>),
     /// Return the keys of a pool, if most voters use them. The caller names the first id of its cluster.
     #[n(29)]
     GossipKeys(#[n(0)] PoolKind, #[n(1)] Option<ClusterId>),
@@ -333,6 +338,9 @@ pub enum Reply {
     /// Of [`Call::Meet`].
     #[n(28)]
     Run(#[n(0)] Box<Run>),
+    /// Of [`Call::Compare`].
+    #[n(32)]
+    Compared(#[n(0)] Compared),
     /// Of [`Call::GossipKeys`], the primary one first.
     #[n(29)]
     GossipKeys(#[n(0)] Vec<Secret>),
@@ -479,6 +487,7 @@ impl Call {
             | Self::Leave { .. }
             | Self::ClusterKey
             | Self::GossipKeys(..)
+            | Self::Compare(_)
             | Self::Identify => Channel::Control,
         }
     }
@@ -498,6 +507,7 @@ impl Call {
             | Self::ClusterKey
             | Self::Identify
             | Self::Meet(_)
+            | Self::Compare(_)
             | Self::GossipKeys(..)
             | Self::Keyring { .. } => true,
         }
@@ -505,6 +515,18 @@ impl Call {
 }
 
 impl Forward {
+    /// Checks whether the agent with this view may answer. A server that takes no other requests still says why.
+    ///
+    /// # Errors
+    ///
+    /// The caller should ask another agent.
+    pub fn check(&self, view: &View) -> Result<(), RpcError> {
+        if view.is_server && matches!(self.request, Request::Report | Request::ReportFor(_)) {
+            return Ok(());
+        }
+        self.recipient.check(view)
+    }
+
     /// The same request, which waits for a change or a lock for only `rest`.
     pub(crate) fn waiting_for(&self, rest: Duration) -> Self {
         let mut forward = self.clone();

@@ -8,16 +8,22 @@
 
 mod anti_entropy;
 pub mod bootstrap;
+pub mod comparison;
 pub(crate) mod consensus;
 mod contact;
 mod discovery;
 mod failover;
+mod halt;
+mod integrity;
 mod intentions;
 mod leadership;
 mod lock;
 mod members;
+mod moves;
 mod operator;
+mod planted;
 mod publisher;
+mod raft_outputs;
 mod read;
 mod replica;
 mod token_watches;
@@ -27,34 +33,36 @@ use std::sync::Arc;
 
 use tribune_acl::{Access, Caller, Resource, Visibility};
 use tribune_api::kv::LockWait;
-use tribune_api::operator::OperatorReply;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{CheckOutcome, RunId};
-use tribune_raft::{self as raft, Configuration, Payload, Role};
+use tribune_raft::{self as raft, Configuration};
+use tribune_state::Store;
 use tribune_state::acl::Revision;
-use tribune_state::receipt::{Fate, Mark};
-use tribune_state::{Outcome, Store};
+use tribune_state::receipt::Mark;
 
 use crate::cx::Cx;
-use crate::event::Event;
+use crate::identity::files::Files;
+use crate::identity::incarnation::ServerMoves;
 use crate::input::Input;
 use crate::local::LocalSync;
 use crate::membership::Membership;
 use crate::message::ServerMessage;
 use crate::output::Output;
-use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
-use crate::reply::Reply;
+use crate::pending::{RequestId, ServerRequest};
 use crate::rpc::calls::{CallResult, Origin};
-use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
+use crate::rpc::{self, Call, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{Freshness, ViewVersion};
 use bootstrap::Bootstrap;
-use consensus::{Consensus, LeaderClock};
+use comparison::Comparisons;
+use consensus::Consensus;
 use contact::GossipContact;
 use discovery::Discovery;
+use halt::Halt;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
+use moves::Moves;
 use publisher::Publisher;
 use read::Reads;
 use replica::Replica;
@@ -74,6 +82,13 @@ pub(crate) struct Server {
     discovery: Discovery,
     contact: GossipContact,
     bootstrap: Bootstrap,
+    /// The moves of the other servers, and those of this one.
+    moves: Moves,
+    own_moves: ServerMoves,
+    /// The end of the log at the start.
+    first_last: LogId,
+    halt: Halt,
+    comparisons: Comparisons,
     /// Whether [`Self::compare_servers`] is due.
     is_comparison_due: bool,
     /// Whether this server has compared its services with a state that was far behind.
@@ -87,13 +102,21 @@ impl Server {
     /// quorum was lost permanently.
     pub(crate) fn new(
         cx: &mut Cx,
+        local: &mut LocalSync,
         (store, log): (Store, raft::Restored),
+        files: &Files,
         recover: Option<Configuration>,
         seed: u64,
     ) -> Self {
         let applied = log.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
+        let mut consensus = Consensus::new(cx, log, recover, seed);
         Self {
-            consensus: Consensus::new(cx, log, recover, seed),
+            moves: Moves::default(),
+            own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
+            first_last: consensus.raft().last(),
+            halt: Halt::new(cx, files, &mut consensus, local),
+            comparisons: Comparisons::default(),
+            consensus,
             replica: Replica::new(store, applied),
             reads: Reads::new(cx.config()),
             publisher: Publisher::default(),
@@ -103,7 +126,7 @@ impl Server {
             discovery: Discovery::new(cx.now()),
             contact: GossipContact::default(),
             bootstrap: Bootstrap::default(),
-            is_comparison_due: false,
+            is_comparison_due: true,
             has_compared_early: false,
             leadership: None,
         }
@@ -116,6 +139,7 @@ impl Server {
             Input::Message { from, peer, message } => {
                 if cx.admits(&peer, message.route()) {
                     self.on_message(cx, from, message);
+                    self.halt.on_message(cx, &mut self.consensus, local);
                 }
             }
             Input::Unchanged { ids, index } => reads.on_unchanged(cx, replica, ids, index),
@@ -203,6 +227,7 @@ impl Server {
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
+        local: &mut LocalSync,
         is_leaving: bool,
     ) {
         self.reads.handle_timeout(cx, &self.consensus, &self.replica);
@@ -215,6 +240,7 @@ impl Server {
             if !is_leaving {
                 self.contact.check(cx, membership, &self.consensus);
             }
+            self.check_integrity(cx, local);
             self.is_comparison_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);
@@ -238,11 +264,11 @@ impl Server {
         membership: &mut Membership,
         act: impl FnOnce(&mut Leadership, &mut LeaderContext<'_>),
     ) {
-        let Self { consensus, replica, writes, leadership, contact, .. } = self;
+        let Self { consensus, replica, writes, leadership, contact, moves, .. } = self;
         if let Some(leadership) = leadership {
             act(
                 leadership,
-                &mut LeaderContext { cx, membership, consensus, replica, writes, contact },
+                &mut LeaderContext { cx, membership, consensus, replica, writes, contact, moves },
             );
         }
     }
@@ -334,6 +360,7 @@ impl Server {
         &mut self,
         cx: &mut Cx,
         membership: &Membership,
+        local: &mut LocalSync,
         (id, peer): (IncomingId, &Peer),
         call: Call,
     ) {
@@ -376,6 +403,7 @@ impl Server {
             Call::GossipKeys(pool, origin) => {
                 self.contact.on_call(cx, (membership, consensus), (id, peer), (pool, origin));
             }
+            Call::Compare(call) => self.on_comparison(cx, local, id, &call),
             Call::Exchange { .. }
             | Call::Keyring { .. }
             | Call::Identify
@@ -429,8 +457,14 @@ impl Server {
                     });
                 }
             }
+            Origin::Move(id, address) => {
+                self.is_comparison_due |=
+                    self.moves.on_reply(cx, consensus.raft(), id, address, result);
+            }
+            Origin::Comparison(from, index) => self.on_compared(cx, local, from, index, result),
             // An earlier leader has made the call.
             Origin::KvReplication { .. } | Origin::AclReplication(_) => {}
+            Origin::Notice => {}
             Origin::Proposals { proposers, len } => {
                 writes.on_results(cx, consensus, local, (proposers, len), result);
                 writes.on_applied(cx, replica, local);
@@ -459,248 +493,6 @@ impl Server {
             let state = self.is_recent(cx).then(|| self.replica.view());
             self.token_watches.run_slice(cx, state);
         }
-    }
-
-    /// The next output of Raft.
-    pub(crate) fn poll_raft(&mut self) -> Option<raft::Output> {
-        self.consensus.poll_output()
-    }
-
-    /// Executes an output of Raft.
-    pub(crate) fn on_raft(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        local: &mut LocalSync,
-        output: raft::Output,
-    ) {
-        let Self { consensus, replica, .. } = self;
-        let output = match output {
-            raft::Output::Commit(entries) => return self.apply(cx, membership, local, entries),
-            raft::Output::RoleChanged { role, term, leader } => {
-                cx.event(Event::RoleChanged { role, term, leader });
-                return self.on_role_changed(cx, membership, local, role);
-            }
-            raft::Output::Send { to, message } => {
-                let cluster = consensus.cluster().unwrap_or_default();
-                return cx.send(to, ServerMessage::for_server(to, cluster, message));
-            }
-            raft::Output::Probe { to, id, timeout } => {
-                let Some(to) = cx.directory.address(to).cloned() else { return };
-                Output::Probe { to, id, timeout }
-            }
-            raft::Output::ReadReady { id, index } => {
-                return self.on_confirmation(cx, membership, RequestId(id.0), Some(index));
-            }
-            raft::Output::ReadFailed { id } => {
-                return self.on_confirmation(cx, membership, RequestId(id.0), None);
-            }
-            raft::Output::Persist(batch) => Output::Persist(batch),
-            raft::Output::TakeSnapshot(meta) => {
-                Output::SaveSnapshot { meta, snapshot: replica.store().to_save().into() }
-            }
-            raft::Output::ForgetLog { through } => {
-                Output::ForgetLog { through: consensus.discardable(through) }
-            }
-            raft::Output::ReadSnapshot { to, last, offset, len } => {
-                Output::ReadSnapshot { to, last, offset, len }
-            }
-            raft::Output::WriteSnapshot { last, offset, data } => {
-                Output::WriteSnapshot { last, offset, data }
-            }
-            raft::Output::InstallSnapshot(meta) => Output::InstallSnapshot(meta),
-        };
-        cx.push(output);
-    }
-
-    /// Continues a request that has waited for a quorum. `index` is `None` if none has confirmed the leader.
-    fn on_confirmation(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        id: RequestId,
-        index: Option<Index>,
-    ) {
-        let Self { consensus, replica, reads, .. } = self;
-        let Some(Pending::Confirmation(request)) = cx.pending.take(id) else { return };
-        match (request, index) {
-            (ServerRequest::Read(read), Some(index)) => {
-                reads.on_confirmed(cx, consensus, replica, id, read, index);
-            }
-            (ServerRequest::OperatorCall(call), Some(_)) if consensus.leads() => {
-                self.execute_or_hold(cx, membership, id, call);
-            }
-            (request, _) => consensus.hold(cx, id, request),
-        }
-    }
-
-    /// Applies committed entries, in order.
-    fn apply(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        local: &mut LocalSync,
-        entries: Vec<raft::Entry>,
-    ) {
-        let (mut has_configuration, mut has_new_term) = (false, false);
-        let restored_at = self.replica.view().restored_at();
-        let had_acl = self.replica.view().has_acl();
-        let answer_max = cx.config().context.limits.doubled().answer;
-        for entry in entries {
-            self.replica.advance(entry.id.index);
-            match entry.payload {
-                Payload::Command(commands) => {
-                    let proposed = self.writes.committed(entry.id);
-                    let proposer = proposed.as_ref().map(|it| it.proposer);
-                    let kept = proposed.and_then(|it| Some((it.envelope, it.entry?)));
-                    // Only a proposer needs the rows of a transaction. They may have grown since its admission.
-                    let results = proposer.map(|_| answer_max);
-                    let (fate, applied) = self.replica.apply(entry.id, (&commands, kept), results);
-                    for topic in &applied.touched {
-                        self.reads.on_change(cx, &self.replica, topic);
-                        self.publisher.on_change(self.replica.view(), topic);
-                        self.locks.on_change(cx, &mut self.consensus, topic);
-                    }
-                    if let Some(proposer) = proposer {
-                        self.on_outcomes(cx, local, proposer, fate, applied.outcomes);
-                    }
-                }
-                Payload::Configuration(_) => {
-                    has_configuration = true;
-                    self.on_configuration_committed(cx, entry.id);
-                }
-                Payload::Empty => has_new_term = true,
-            }
-        }
-        if let Some(revision) = self.replica.take_revision() {
-            self.recheck_permissions(cx, &revision);
-            if !had_acl {
-                local.retry_sync(cx.now());
-            }
-        }
-        if restored_at != self.replica.view().restored_at() {
-            self.reads.recheck_parked(cx, &self.replica);
-            self.publisher.on_replaced();
-        }
-        if has_configuration {
-            self.consensus.update_directory(cx);
-        }
-        self.reads.on_applied(cx, &mut self.consensus, &self.replica);
-        self.writes.on_applied(cx, &self.replica, local);
-        self.establish(cx, membership, local);
-        self.lead(cx, membership, |leadership, leader| {
-            leadership.on_applied(leader, has_configuration, has_new_term);
-        });
-        // A new leader refuses most requests until it has applied this entry too.
-        if has_new_term && self.consensus.other_leader().is_some() {
-            self.release(cx, membership);
-        }
-    }
-
-    /// Passes the outcomes of an entry to its proposer.
-    fn on_outcomes(
-        &mut self,
-        cx: &mut Cx,
-        local: &mut LocalSync,
-        proposer: Proposer,
-        fate: Fate,
-        outcomes: Vec<Outcome>,
-    ) {
-        let mut fail = |error| self.writes.fail(cx, &mut self.consensus, local, proposer, error);
-        let index = match fate {
-            Fate::Executed(index) => index,
-            Fate::NotExecuted => return fail(RpcError::NotExecuted),
-            Fate::Late => return fail(RpcError::DeadlineExceeded),
-            Fate::Unknown => return fail(RpcError::Unsupported),
-        };
-        match proposer {
-            Proposer::Client(id) => match cx.pending.take(id) {
-                Some(Pending::Commit { answer, pretty }) => {
-                    cx.reply(id, Reply::Committed { index, outcomes, answer, pretty });
-                }
-                Some(Pending::Renewal { session, pretty }) => {
-                    let result = self.renewed_session(cx, session);
-                    cx.finish(id, result.map(|reply| Reply::Operator { reply, pretty }));
-                }
-                // The client has cancelled its request.
-                _ => {}
-            },
-            Proposer::Sync(id) => {
-                local.synced(cx.now(), id, Ok(outcomes));
-                local.settle(cx);
-            }
-            Proposer::Peer { call, n } => {
-                // A follower answers its client only after it has applied the entry.
-                if !bug!(V09) {
-                    self.consensus.update(cx, |raft, _| raft.announce_commit());
-                }
-                self.writes.respond(cx, call, n, Ok(Committed { index, outcomes }));
-            }
-            Proposer::Lock(id) => self.writes.on_lock_result(id, Ok(Committed { index, outcomes })),
-            Proposer::Duty => {}
-        }
-    }
-
-    /// Replies to the client that has changed the Raft configuration.
-    fn on_configuration_committed(&mut self, cx: &mut Cx, at: LogId) {
-        if let Some(Proposer::Client(id)) = self.writes.committed(at).map(|it| it.proposer)
-            && let Some(Pending::ConfigurationChange) = cx.pending.take(id)
-        {
-            cx.reply(id, Reply::Operator { reply: OperatorReply::PeerRemoved, pretty: false });
-        }
-    }
-
-    /// The Raft role of this server, its term or its leader has changed.
-    fn on_role_changed(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        local: &mut LocalSync,
-        role: Role,
-    ) {
-        self.writes.on_leader_changed(cx, &mut self.consensus, local);
-        self.consensus.on_role_changed();
-        self.locks.recheck();
-        self.leadership = None;
-        if role == Role::Leader {
-            return self.establish(cx, membership, local);
-        }
-        self.writes.on_leadership_lost(cx, &mut self.consensus, local);
-        if self.consensus.other_leader().is_some() {
-            Self::on_leader_transferred(cx);
-            local.retry_sync(cx.now());
-            self.release(cx, membership);
-        }
-    }
-
-    /// Begins the duties of a leader that has applied the first entry of its term. It then has all entries
-    /// that earlier leaders have committed.
-    fn establish(&mut self, cx: &mut Cx, membership: &mut Membership, local: &mut LocalSync) {
-        let (raft, applied) = (self.consensus.raft(), self.replica.applied());
-        let term = raft.term();
-        if self.leadership.is_some() || !raft.is_leader() || raft.term_at(applied) != Some(term) {
-            return;
-        }
-        let clock = LeaderClock::new(self.replica.view().clock(), cx.now());
-        self.consensus.establish(clock);
-        self.consensus.update(cx, |raft, _| raft.announce_commit());
-        self.leadership = Some(Leadership::new(cx, &self.consensus, &self.replica, clock));
-        cx.event(Event::Established { term });
-        self.lead(cx, membership, Leadership::begin);
-        local.retry_sync(cx.now());
-        self.release(cx, membership);
-    }
-
-    /// A snapshot of the leader has replaced the state.
-    fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
-        self.replica = Replica::new(store, last.index);
-        self.consensus.on_snapshot_installed(cx, last);
-        self.recheck_permissions(cx, &Revision::ALL);
-        self.locks.recheck();
-        self.reads.recheck_parked(cx, &self.replica);
-        self.publisher.on_replaced();
-        self.reads.on_applied(cx, &mut self.consensus, &self.replica);
-        self.writes.on_applied(cx, &self.replica, local);
     }
 
     pub(crate) const fn consensus_mut(&mut self) -> &mut Consensus {

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tribune_api::agent::{
-    Certificate, MemberStatus, MemberSummary, ServerMember, Stats, ViewStats,
-};
+use tribune_api::agent::{Certificate, MemberSummary, ServerMember, Stats, ViewStats};
 use tribune_base::time::WallTime;
 use tribune_gossip::{Member, Status};
 use tribune_local::LocalServices;
@@ -108,13 +106,14 @@ fn certificate(member: &Member) -> Option<Certificate> {
     })
 }
 
+/// The datacenters whose servers have all failed. In the WAN pool, a suspicion lasts for more than a minute.
 fn failed_datacenters(membership: &Membership) -> Vec<String> {
+    let Ok(wan) = membership.pool(PoolKind::Wan) else { return Vec::new() };
     let mut have_failed = BTreeMap::new();
-    for mut member in membership.shown_members(PoolKind::Wan).unwrap_or_default() {
-        if member.status != MemberStatus::Left
-            && let Some(name) = member.tags.remove("dc")
-        {
-            *have_failed.entry(name).or_insert(true) &= member.status == MemberStatus::Failed;
+    for member in wan.members().filter(|it| !matches!(it.status, Status::Leaving | Status::Left)) {
+        if let Some(name) = member.tags.get("dc") {
+            let has_failed = member.status == Status::Failed || wan.is_suspect(&member.name);
+            *have_failed.entry(name.to_string()).or_insert(true) &= has_failed;
         }
     }
     have_failed.into_iter().filter_map(|(name, has_failed)| has_failed.then_some(name)).collect()

@@ -26,7 +26,7 @@ pub struct View {
     pub context: Arc<Context>,
     /// Whether the agent is a server. Client agents have no replicated state.
     pub is_server: bool,
-    /// Whether the agent is leaving its cluster or stopping.
+    /// Whether the agent is leaving its cluster or stopping, or is a server that has halted.
     pub is_leaving: bool,
     /// The wall-clock time at which the agent started, as the clock is set now.
     pub started: WallTime,

@@ -500,6 +500,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
+            ToAgent::Hashed(hash) => self.agent.on_hashed(now, hash),
             ToAgent::Stop => self.agent.handle(now, Input::Stop),
         }
     }
@@ -531,6 +532,14 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             self.rpc.set_origins(self.origins.clone());
         }
         self.rpc.follow_evictions(self.agent.evicted());
+        if let Some(job) = self.agent.poll_hash_job() {
+            let (storage, messages) = (self.storage.clone(), self.messages());
+            self.edge.spawn(async move {
+                if let Ok(hash) = storage.hash(job).await {
+                    _ = messages.send(ToAgent::Hashed(hash));
+                }
+            });
+        }
         let mut stop = false;
         while let Some(output) = self.outputs.pop_front() {
             stop |= matches!(output, Output::Stop);

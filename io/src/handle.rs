@@ -11,6 +11,7 @@ use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
+use tribune_core::comparison::StateHash;
 use tribune_core::security::Security;
 use tribune_core::{Call, Input, Reply, RequestId, View};
 use tribune_state::trust;
@@ -59,6 +60,8 @@ pub(crate) enum ToAgent {
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
     Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
+    /// The state is hashed.
+    Hashed(StateHash),
     /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,

@@ -16,7 +16,7 @@ impl Agent {
         findings.extend(self.copies.finding(cx.now()));
         findings.extend(self.lookups.finding(cx));
         if let Some(server) = server {
-            findings.extend(server.findings(cx));
+            findings.extend(server.findings(cx, membership));
             findings.extend(self.problems.of_clients(cx, membership));
         }
         let views = self.lookups.stats(cx.now());

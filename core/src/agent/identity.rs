@@ -6,12 +6,14 @@ use tribune_base::id::ClusterId;
 use tribune_gossip::Sighting;
 
 use super::Agent;
+use crate::identity::Meeting;
+use crate::identity::copies::{Errand, Process};
 use crate::input::Input;
 use crate::membership::join::Source;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 use crate::rpc::calls::{CallResult, Origin};
-use crate::rpc::{Call, Origins};
+use crate::rpc::{Call, Origins, Peer, Reply, RpcError};
 
 /// What has arrived while the agent may not act. For its components, that time is like a pause of the process.
 #[derive(Debug, Default)]
@@ -33,9 +35,9 @@ impl Agent {
     }
 
     /// Says that the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
-    /// this agent in.
+    /// this agent in, and a single server does not begin one.
     pub fn await_join_addresses(&mut self) {
-        self.membership.set_join_addresses(&[]);
+        self.membership.await_join_addresses();
     }
 
     /// Whether the agent handles its inputs. At a new address, it first asks whether it still runs at the former one.
@@ -43,7 +45,7 @@ impl Agent {
         self.copies.may_act()
     }
 
-    /// Why the agent has [stopped](crate::Output::Stop), if it is a copy of another one. The text has the remedy.
+    /// Why the agent has [stopped](crate::Output::Stop), if another one has its id or its name. The text has the remedy.
     pub fn refusal(&self) -> Option<&str> {
         self.copies.refusal()
     }
@@ -90,6 +92,58 @@ impl Agent {
             && self.raft().configuration().is_lone_voter(self.raft().id())
     }
 
+    /// This process, for a comparison with another one of its node.
+    fn process(&self) -> Process {
+        let is_stopping = self.leave.is_some();
+        let Some(server) = &self.server else {
+            return Process {
+                incarnation: self.moves.incarnation(),
+                lineage: None,
+                term: None,
+                is_stopping,
+            };
+        };
+        // A lone voter writes its log by itself, also if it is a copy.
+        let incarnation = server.incarnation(&self.cx, self.withholds_raft_messages());
+        let (lineage, term) = (server.lineage(&self.cx, &self.local), server.raft().term());
+        Process { incarnation, lineage: Some(lineage), term: Some(term), is_stopping }
+    }
+
+    pub(super) fn ask_former_address(&mut self, waits: bool) {
+        let own = self.process();
+        self.copies.ask_former_address(&mut self.cx, &own, waits);
+    }
+
+    pub(super) fn handle_identity_timeout(&mut self) {
+        let now = self.cx.now();
+        if self.copies.poll_timeout() <= now {
+            let own = self.process();
+            self.copies.handle_timeout(&mut self.cx, &mut self.local, &own);
+        }
+        // The old process may have returned, and be about to elect a leader with a server that has missed the move.
+        if self.is_acting() && self.server.as_ref().is_some_and(|it| it.looks_for_leader(now)) {
+            self.ask_former_address(false);
+        }
+    }
+
+    /// The pool has another live member.
+    pub(super) fn on_company(&mut self) {
+        if !self.copies.has_joined() {
+            let own = self.process();
+            self.copies.on_joined(&mut self.cx, &own);
+        }
+    }
+
+    pub(super) fn on_meeting(&mut self, peer: &Peer, meeting: &Meeting) -> Result<Reply, RpcError> {
+        let own = self.process();
+        self.copies.on_call(&mut self.cx, &mut self.local, &own, peer, meeting)
+    }
+
+    pub(super) fn on_meeting_reply(&mut self, errand: Errand, reply: Option<Reply>) {
+        let own = self.process();
+        self.copies.on_reply(&mut self.cx, &mut self.local, &own, errand, reply);
+    }
+
     /// Passes on the events that concern identity. Returns whether the other components may go on.
     pub(super) fn settle_identity(&mut self) -> bool {
         if !self.is_acting() {
@@ -110,16 +164,17 @@ impl Agent {
                 }
             }
         }
-        let Self { cx, membership, copies, home, .. } = self;
-        while copies.may_act()
-            && let Some(sighting) = membership.poll_sighting()
+        while self.is_acting()
+            && let Some(sighting) = self.membership.poll_sighting()
         {
+            let own = self.process();
+            let Self { cx, membership, copies, home, .. } = self;
             match sighting {
-                Sighting::Copy(holder, other) => copies.on_sighting(cx, &holder, other),
+                Sighting::Copy(holder, other) => copies.on_sighting(cx, &own, &holder, other),
                 Sighting::Foreign(address, it) => home.on_stranger(cx, membership, address, it),
             }
         }
-        copies.may_act()
+        self.is_acting()
     }
 }
 

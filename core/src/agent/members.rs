@@ -1,11 +1,12 @@
 //! The events of the gossip pools.
 
 use tribune_base::id::ServerId;
-use tribune_gossip::{Change, Member, MemberEvent};
+use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Agent;
 use crate::cx::Cx;
 use crate::event::Event;
+use crate::identity::generation::Generation;
 use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{PoolEvent, ServerTags};
@@ -29,7 +30,11 @@ impl Agent {
                 let now = cx.now();
                 cx.directory
                     .on_joined(outcome.result.is_ok(), |name| membership.lan().doubts(now, name));
+                let chosen = self.home.chosen_generation(cx, membership, id, &outcome);
                 self.home.on_joined(cx, (membership, local), id, outcome);
+                if let Some(generation) = chosen {
+                    self.follow_generation(generation);
+                }
             }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
             PoolEvent::RemoteKeyring(query, operation) => {
@@ -57,51 +62,88 @@ impl Agent {
                 needs_confirmation(&self.cx, &event.member)
             } else {
                 let has_news = self.news.on_member(&self.cx, &event.member, &mut self.local);
+                let has_news = has_news || self.home.raised_by(&event.member.tags).is_some();
                 self.cx.security().proves_roles() && (has_news || self.changes_acl(&event.member))
             };
             if needs_proof {
                 self.claims.insert(&mut self.cx, &event.member);
             } else {
-                self.on_member_alive(&event.member);
+                self.believe(&event.member);
             }
         }
-        let Self { cx, membership, local, server, .. } = self;
-        local.set_member_count(cx.now(), membership.lan().live_count());
-        if !membership.lan().is_alone() {
-            self.copies.on_company(cx);
+        self.local.set_member_count(self.cx.now(), self.membership.lan().live_count());
+        if !self.membership.lan().is_alone() {
+            self.on_company();
         }
-        match server {
-            Some(server) => server.on_member(cx, membership, event),
-            None => {
-                let is_server = on_member_of_client(cx, local, event);
-                if ServerTags::of(&event.member).is_some() {
-                    self.home.on_servers_changed(cx, membership, local);
-                }
-                self.lookups.on_member(
-                    cx,
-                    (membership, local.services()),
-                    &event.member,
-                    is_server,
-                );
+        match &mut self.server {
+            Some(server) => server.on_member(&mut self.cx, &mut self.membership, event),
+            None => self.on_member_of_client(event),
+        }
+    }
+
+    /// A member of the datacenter of this client agent has changed.
+    fn on_member_of_client(&mut self, event: &MemberEvent) {
+        let Self { cx, membership, local, home, .. } = self;
+        let is_server = update_directory(cx, local, event, home.may_call(&event.member.tags));
+        if ServerTags::of(&event.member).is_some() {
+            let origin = cx.origin;
+            home.on_servers_changed(cx, membership, local);
+            // The first server of a cluster may already have a later generation.
+            if origin.is_none()
+                && cx.origin.is_some()
+                && home.raised_by(&event.member.tags).is_some()
+            {
+                return self.on_member(event);
             }
         }
+        self.lookups.on_member(cx, (membership, local.services()), &event.member, is_server);
+    }
+
+    /// Acts on the tags of a member that is alive.
+    fn believe(&mut self, member: &Member) {
+        self.on_member_alive(member);
+        if let Some(generation) = self.home.raised_by(&member.tags) {
+            self.follow_generation(generation);
+        }
+    }
+
+    /// From now on, this client agent calls only the servers of this generation.
+    fn follow_generation(&mut self, generation: Generation) {
+        let Self { cx, membership, local, home, .. } = self;
+        home.set_generation(cx, local, generation);
+        for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
+            let may_call = home.may_call(&member.tags);
+            if ServerTags::of(member).is_some()
+                && may_call != cx.directory.get(member.id.into()).is_some()
+            {
+                let event = MemberEvent { member: member.clone(), change: Change::Join };
+                update_directory(cx, local, &event, may_call);
+            }
+        }
+        // A recovery may have lost rows of this agent.
+        local.compare_with_server(cx.now());
     }
 
     /// A server has described itself over a connection that proves its role.
     pub(super) fn on_server_confirmed(&mut self, member: &Member) {
-        self.on_member_alive(member);
+        self.believe(member);
         if let Some(server) = &mut self.server {
             server.on_server_confirmed(&mut self.cx, &mut self.membership, member);
         }
     }
 }
 
-/// A member of the datacenter of a client agent has changed. Returns whether it is a server that is alive.
-fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) -> bool {
+/// Stores the change of a member in the directory of a client agent. Returns whether it is a server to call.
+fn update_directory(
+    cx: &mut Cx,
+    local: &mut LocalSync,
+    event: &MemberEvent,
+    may_call: bool,
+) -> bool {
     let MemberEvent { member, change, .. } = event;
     let id = ServerId::from(member.id);
     let is_alive = matches!(change, Change::Join | Change::Update);
-    let Some(tags) = ServerTags::of(member).filter(|_| is_alive) else {
+    let Some(tags) = ServerTags::of(member).filter(|_| is_alive && may_call) else {
         if cx.directory.remove(id) {
             cx.on_server_failed(id);
         }

@@ -1,22 +1,24 @@
-//! Of two processes with one id, the newer one stops.
+//! Of two processes with one id, the one with the lower incarnation stops. If those are equal, the newer one does.
 //!
 //! An agent that starts at another address first asks its former one, and does nothing else until then. So a copy
 //! sends no vote, no gossip and no registration. If the two cannot reach each other, or meet only later, a server
 //! that hears of both shows each one the other. Until then a copy gets no vote. A lone voter needs none, so after a move
 //! it first sends no Raft messages.
 //!
-//! An age is measured before it is sent, and compared after it has arrived. So no delay makes both stop, and no wall
-//! clock matters. A late message may come from a run that has ended, so only a reply to this run ends it.
-//! Only a server or the node itself can show a rival, as far as certificates prove that.
+//! Incarnations and ages only grow. They are measured before they are sent, and compared after they have arrived. So no
+//! delay makes both stop, and no wall clock matters. A late message may come from a run that has ended, so only a reply
+//! to this run ends it. Only a server or the node itself can show a rival, as far as certificates prove that.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::bug;
+use tribune_base::id::Term;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Identity;
 
+use super::incarnation::{Incarnation, Lineage};
 use super::{Meeting, Run};
 use crate::cx::Cx;
 use crate::event::Event;
@@ -32,16 +34,28 @@ pub(crate) struct Copies {
     standing: Standing,
     /// Whether the data directory has a former address.
     has_run: bool,
-    /// Whether that differs from the current one.
-    has_moved: bool,
+    /// That address, if it differs from the current one.
+    moved_from: Option<SocketAddr>,
     /// Whether this agent has been in a pool with others since its start.
     has_joined: bool,
     /// The addresses at which it is asking for its id.
     asking: BTreeSet<SocketAddr>,
+    /// When to ask a process again that is stopping, and its address.
+    predecessor: Option<(Instant, SocketAddr)>,
     /// The last copy that it has met, and when.
     met: Option<(Finding, Instant)>,
     /// When the last writes of that copy have reached the catalog.
     compare_at: Option<Instant>,
+}
+
+/// What the other components know about this process.
+#[derive(Clone, Debug)]
+pub(crate) struct Process {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) lineage: Option<Lineage>,
+    /// The Raft term of a server.
+    pub(crate) term: Option<Term>,
+    pub(crate) is_stopping: bool,
 }
 
 #[derive(Debug)]
@@ -64,28 +78,29 @@ pub(crate) enum Errand {
 }
 
 impl Copies {
-    /// `former`: where this agent has listened before.
-    pub(crate) fn new(cx: &mut Cx, nonce: u64, former: Option<SocketAddr>) -> Self {
-        let (standing, has_run, asking) =
-            (Standing::Acting(cx.now()), former.is_some(), BTreeSet::new());
-        let mut this = Self {
-            nonce,
-            standing,
-            has_run,
-            has_moved: false,
-            has_joined: false,
-            asking,
-            met: None,
-            compare_at: None,
-        };
+    /// `former`: where this agent has listened before. Call [`Self::ask_former_address`] next.
+    pub(crate) fn new(cx: &Cx, nonce: u64, former: Option<SocketAddr>) -> Self {
         let is_own = |it: &SocketAddr| {
             *it == cx.config().lan_address() || it.to_string() == cx.config().rpc_address()
         };
-        if let Some(former) = former.filter(|it| !is_own(it)) {
-            this.has_moved = true;
-            this.ask(cx, former, true);
+        Self {
+            nonce,
+            standing: Standing::Acting(cx.now()),
+            has_run: former.is_some(),
+            moved_from: former.filter(|it| !is_own(it)),
+            has_joined: false,
+            asking: BTreeSet::new(),
+            predecessor: None,
+            met: None,
+            compare_at: None,
         }
-        this
+    }
+
+    /// Looks for this agent where it has moved from. `waits`: it does nothing else meanwhile.
+    pub(crate) fn ask_former_address(&mut self, cx: &mut Cx, own: &Process, waits: bool) {
+        if let Some(former) = self.moved_from {
+            self.ask(cx, own, former, waits);
+        }
     }
 
     /// Whether the agent may do anything else than to ask for its id.
@@ -95,7 +110,7 @@ impl Copies {
 
     /// Whether the agent has moved so recently that a server may yet show it its original.
     pub(crate) fn has_just_moved(&self, now: Instant) -> bool {
-        self.has_moved
+        self.moved_from.is_some()
             && matches!(self.standing, Standing::Acting(since) if now < since + ANSWER_MAX)
     }
 
@@ -103,27 +118,41 @@ impl Copies {
         if let Standing::Refused(text) = &self.standing { Some(text) } else { None }
     }
 
-    /// The pool has another live member. A copy whose configuration has the address of the original shows only by a
-    /// call to that address.
-    pub(crate) fn on_company(&mut self, cx: &mut Cx) {
-        if !std::mem::replace(&mut self.has_joined, true) && self.has_run {
-            self.ask(cx, cx.config().lan_address(), false);
+    /// Whether this agent has been in a pool with others since its start.
+    pub(crate) const fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    /// The pool has another live member for the first time. A copy whose configuration has the address of the original
+    /// shows only by a call to that address.
+    pub(crate) fn on_joined(&mut self, cx: &mut Cx, own: &Process) {
+        self.has_joined = true;
+        if self.has_run {
+            self.ask(cx, own, cx.config().lan_address(), false);
         }
     }
 
     /// Gossip has the id of a running agent at another address.
-    pub(crate) fn on_sighting(&mut self, cx: &mut Cx, holder: &Identity, other: SocketAddr) {
+    pub(crate) fn on_sighting(
+        &mut self,
+        cx: &mut Cx,
+        own: &Process,
+        holder: &Identity,
+        other: SocketAddr,
+    ) {
         if holder.id == cx.config().id {
-            self.ask(cx, other, !self.has_run && !self.has_joined);
+            self.ask(cx, own, other, !self.has_run && !self.has_joined);
         } else if cx.config().server {
             let is_server = holder.tags.get("role").is_some_and(|it| &**it == "consul");
-            let meeting =
-                Meeting { node: (!is_server).then(|| holder.name.to_string()), rival: None };
+            let meeting = Meeting {
+                node: (!is_server).then(|| holder.name.to_string()),
+                ..Meeting::default()
+            };
             introduce(cx, meeting, vec![holder.addr, other, holder.addr, other]);
         }
     }
 
-    fn ask(&mut self, cx: &mut Cx, address: SocketAddr, waits: bool) {
+    fn ask(&mut self, cx: &mut Cx, own: &Process, address: SocketAddr, waits: bool) {
         if bug!(I02) || QUESTIONS_MAX <= self.asking.len() || !self.asking.insert(address) {
             return;
         }
@@ -131,7 +160,8 @@ impl Copies {
             self.standing = Standing::Waiting;
         }
         let node = (!cx.config().server).then(|| cx.config().name.clone());
-        call(cx, address, Meeting { node, rival: Some(self.run(cx)) }, Errand::Own(address));
+        let meeting = Meeting { node, rival: Some(self.run(cx, own)), replaced: None };
+        call(cx, address, meeting, Errand::Own(address));
     }
 
     /// Answers a [`Call::Meet`].
@@ -139,6 +169,7 @@ impl Copies {
         &mut self,
         cx: &mut Cx,
         local: &mut LocalSync,
+        own: &Process,
         peer: &Peer,
         meeting: &Meeting,
     ) -> Result<Reply, RpcError> {
@@ -149,8 +180,18 @@ impl Copies {
             return Err(RpcError::Denied);
         }
         let seen = meeting.rival.as_ref().map(|it| it.nonce);
-        let reply = Reply::Run(Box::new(Run { seen, ..self.run(cx) }));
-        meeting.rival.iter().for_each(|it| self.compare(cx, local, it));
+        let reply = Reply::Run(Box::new(Run { seen, ..self.run(cx, own) }));
+        if let Some(rival) = &meeting.rival {
+            self.compare(cx, local, own, rival);
+        } else if let Some((id, name, term)) = &meeting.replaced
+            && own.term.is_some_and(|it| it <= *term)
+            && (*id, name) == (config.id, &config.name)
+        {
+            let reason = format!(
+                "another server has replaced it under the name {name:?}. {REPLACED_REMEDY}"
+            );
+            self.stop(cx, &reason);
+        }
         Ok(reply)
     }
 
@@ -159,6 +200,7 @@ impl Copies {
         &mut self,
         cx: &mut Cx,
         local: &mut LocalSync,
+        own: &Process,
         errand: Errand,
         reply: Option<Reply>,
     ) {
@@ -166,13 +208,19 @@ impl Copies {
         match errand {
             Errand::Own(address) => {
                 self.asking.remove(&address);
-                run.iter().for_each(|it| self.compare(cx, local, it));
-                if self.asking.is_empty() && matches!(self.standing, Standing::Waiting) {
+                if let Some(run) = run {
+                    if run.is_stopping && self.run(cx, own).is_rival_of(&run) {
+                        self.predecessor = Some((cx.now() + STOP_PAUSE, address));
+                    }
+                    self.compare(cx, local, own, &run);
+                }
+                let is_answered = self.asking.is_empty() && self.predecessor.is_none();
+                if is_answered && matches!(self.standing, Standing::Waiting) {
                     self.standing = Standing::Acting(cx.now());
                 }
             }
             Errand::Introduction(meeting, next) => {
-                let Some(run) = run else { return };
+                let Some(run) = run.filter(|it| !it.is_stopping) else { return };
                 match &meeting.rival {
                     Some(shown) if shown.is_rival_of(&run) => self.report(cx, [shown, &run]),
                     Some(_) => return,
@@ -183,34 +231,43 @@ impl Copies {
         }
     }
 
-    /// Stops this agent if `other` is an older run of it. A newer one may have changed its rows in the catalog.
-    fn compare(&mut self, cx: &mut Cx, local: &mut LocalSync, other: &Run) {
-        let own = self.run(cx);
-        if !own.is_rival_of(other) || self.refusal().is_some() {
+    /// Stops this agent if it has to yield to `other`. Otherwise that one may have changed its rows in the catalog.
+    fn compare(&mut self, cx: &mut Cx, local: &mut LocalSync, process: &Process, other: &Run) {
+        let own = self.run(cx, process);
+        if !own.is_rival_of(other)
+            || own.is_stopping
+            || other.is_stopping
+            || self.refusal().is_some()
+        {
             return;
         }
         let is_simultaneous = other.seen == Some(self.nonce);
         if !is_simultaneous && other.address == own.address {
             return;
         }
-        if other.age <= own.age {
+        if !own.yields_to(other) {
             self.report(cx, [&own, other]);
             self.compare_at = Some(cx.now() + ANSWER_MAX * 2);
             return local.compare_with_server(cx.now());
         }
         if !is_simultaneous {
-            return self.ask(cx, other.address, false);
+            return self.ask(cx, process, other.address, false);
         }
-        self.standing = Standing::Refused(format!(
-            "this agent stops, because {:?} at {} has the same node id ({}) and has run for longer. {REMEDY}",
+        let reason = format!(
+            "{:?} at {} has the same node id ({}), and the cluster has granted it to that process. {REMEDY}",
             other.name, other.address, own.id
-        ));
+        );
+        self.stop(cx, &reason);
+    }
+
+    fn stop(&mut self, cx: &mut Cx, reason: &str) {
+        self.standing = Standing::Refused(format!("this agent stops, because {reason}"));
+        self.predecessor = None;
         cx.push(Output::Stop);
     }
 
-    fn report(&mut self, cx: &mut Cx, mut runs: [&Run; 2]) {
-        runs.sort_by_key(|it| it.age);
-        let [copy, original] = runs;
+    fn report(&mut self, cx: &mut Cx, [one, other]: [&Run; 2]) {
+        let (copy, original) = if one.yields_to(other) { (one, other) } else { (other, one) };
         let problem = format!(
             "An agent at {} had the node id of {} at {}, and was told to stop.",
             copy.address, original.name, original.address
@@ -222,33 +279,56 @@ impl Copies {
         self.met = Some((finding, cx.now()));
     }
 
-    pub(crate) fn handle_timeout(&mut self, now: Instant, local: &mut LocalSync) {
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, local: &mut LocalSync, own: &Process) {
+        let now = cx.now();
         if self.compare_at.take_if(|it| *it <= now).is_some() {
             local.compare_with_server(now);
+        }
+        if let Some((_, address)) = self.predecessor.take_if(|it| it.0 <= now) {
+            self.ask(cx, own, address, false);
         }
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
-        self.compare_at.unwrap_or(Instant::NEVER)
+        let ask_at = self.predecessor.map_or(Instant::NEVER, |it| it.0);
+        self.compare_at.map_or(ask_at, |it| it.min(ask_at))
     }
 
     pub(crate) fn finding(&self, now: Instant) -> Option<Finding> {
         self.met.as_ref().filter(|it| now < it.1 + MEMORY).map(|it| it.0.clone())
     }
 
-    fn run(&self, cx: &Cx) -> Run {
+    fn run(&self, cx: &Cx, own: &Process) -> Run {
         let config = cx.config();
         let age = if let Standing::Acting(since) = self.standing {
             Some(cx.now().since(since))
         } else {
             None
         };
-        let (name, address) = (config.name.clone(), config.lan_address());
-        Run { id: config.id, name, address, cluster: cx.origin, nonce: self.nonce, age, seen: None }
+        Run {
+            id: config.id,
+            name: config.name.clone(),
+            address: config.lan_address(),
+            cluster: cx.origin,
+            nonce: self.nonce,
+            age,
+            seen: None,
+            incarnation: Some(own.incarnation),
+            lineage: own.lineage.clone(),
+            is_stopping: own.is_stopping,
+        }
     }
 }
 
 impl Run {
+    /// A process of release 0.2.0 compares only the ages, so both have to.
+    fn yields_to(&self, other: &Self) -> bool {
+        match self.incarnation.zip(other.incarnation).filter(|_| !bug!(I09)) {
+            Some((own, theirs)) => (own, self.age) < (theirs, other.age),
+            None => self.age < other.age,
+        }
+    }
+
     fn is_rival_of(&self, other: &Self) -> bool {
         let is_same_cluster = self.cluster.zip(other.cluster).is_none_or(|it| it.0 == it.1);
         self.id == other.id && self.nonce != other.nonce && is_same_cluster
@@ -266,8 +346,14 @@ fn call(cx: &mut Cx, address: SocketAddr, meeting: Meeting, errand: Errand) {
     cx.call(call, Target::Address(address), origin, cx.now() + ANSWER_MAX);
 }
 
-const REMEDY: &str = "One of the two machines is probably a clone. To add it as a new node, give it its own node_name \
-    and a new data_dir, and no copy of node_id. To move a node, stop it at the old place first.";
+const REMEDY: &str = "The refused machine is a clone, or the node has moved away from it. To add it as a new node, give \
+    it its own node_name and a new data_dir, and no copy of node_id. To move a node, stop it at the old place first.";
+
+const REPLACED_REMEDY: &str =
+    "To add this machine as a new server, give it its own node_name and a new data_dir.";
+
+/// The pause between two questions to a process that is stopping.
+const STOP_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long an agent that has moved waits for its former address.
 const ANSWER_MAX: Duration = Duration::from_millis(2_500);

@@ -1,34 +1,38 @@
 //! The cluster of an agent, and the other clusters that it meets.
 //!
-//! A client agent takes the cluster of the first servers that it uses, and stores its id. It changes to another one
-//! only if all of this holds:
+//! A client agent takes the cluster of the first servers that it uses, and stores its generation. It follows a recovery
+//! at once, because that raises the generation of the same cluster.
 //!
-//! 1. Most servers of that cluster answer at the addresses that the agent is told to join, or most of these addresses
-//!    lead to them. An address that the agent only remembers may belong to any machine by now.
-//! 2. No server of its own cluster answers.
-//! 3. If the other cluster has taken such an address from an own server, no own server is merely down at another one:
-//!    it may have the last copy of the data. This ends when the other cluster has restored a backup.
-//! 4. None is merely down at any address, if the two clusters have run side by side. That is no rebuild, but an outage.
+//! Another cluster takes its place only if it answers at the addresses that the agent is told to join, and no own
+//! server answers. An address that the agent only remembers may belong to any machine by now. What follows depends on
+//! the data of that cluster:
 //!
-//! An operator's join needs only the first two. A restart with other addresses needs only the first.
+//! | It has | The agent follows |
+//! | --- | --- |
+//! | restored a backup | yes |
+//! | restored none | unless an own server is merely down at an address to join, or at any address after the two clusters have run side by side. That one may have the last copy of the data |
+//! | been left for a later restore | never |
+//!
+//! An operator's join skips this table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
 use tribune_api::error::Error;
-use tribune_base::id::ClusterId;
+use tribune_base::bug;
+use tribune_base::id::{ClusterId, Index};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Identity, Member, Status, Tags};
-use tribune_local::PersistedFile;
 
-use super::DIRECTORY;
-use super::files::Files;
+use super::files::{Files, text};
+use super::generation::{Generation, restored_at};
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::local::LocalSync;
 use crate::membership::{JoinOutcome, Membership, ServerTags};
-use crate::news::{FOUNDED_TAG, RESTORE_TAG};
+use crate::news::FOUNDED_TAG;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 
@@ -36,7 +40,7 @@ use crate::pool_kind::PoolKind;
 #[derive(Debug, Default)]
 pub(crate) struct Home {
     /// The content of a client agent's files.
-    stored: Files,
+    stored: Stored,
     /// The members of other clusters by their addresses, and when each has last spoken.
     strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
     /// The joins of a client agent that may change its cluster.
@@ -45,6 +49,53 @@ pub(crate) struct Home {
     joined_at: Instant,
     /// The last change of the cluster, and its time.
     change: Option<(Finding, Instant)>,
+}
+
+/// What a client agent remembers of its cluster.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+struct Stored {
+    origin: Option<ClusterId>,
+    /// `None`: the first one.
+    generation: Option<Generation>,
+    /// Both addresses of each server.
+    servers: BTreeSet<SocketAddr>,
+    /// The addresses to join at which the cluster has had a server.
+    told: BTreeSet<SocketAddr>,
+    /// Another cluster that has answered at an address to join while the own one ran.
+    rival: Option<ClusterId>,
+    /// The clusters that the agent has left, the last one first.
+    former: Vec<ClusterId>,
+}
+
+impl Stored {
+    fn read(cx: &mut Cx, files: &Files) -> Self {
+        let origin = files.value(cx, CLUSTER);
+        Self {
+            origin,
+            generation: files
+                .value(cx, GENERATION)
+                .filter(|it: &Generation| Some(it.origin) == origin),
+            servers: files.list(cx, SERVERS).into_iter().collect(),
+            told: files.list(cx, TOLD).into_iter().collect(),
+            rival: files.value(cx, RIVAL),
+            former: files.list(cx, FORMER),
+        }
+    }
+
+    fn texts(&self) -> [(&'static str, Option<Bytes>); 6] {
+        [
+            (CLUSTER, text(self.origin)),
+            (GENERATION, text(self.generation)),
+            (SERVERS, text(&self.servers)),
+            (TOLD, text(&self.told)),
+            (RIVAL, text(self.rival)),
+            (FORMER, text(&self.former)),
+        ]
+    }
+
+    fn generation(&self) -> Option<Generation> {
+        self.generation.or_else(|| self.origin.map(Generation::first))
+    }
 }
 
 #[derive(Debug)]
@@ -57,18 +108,38 @@ struct Join {
 }
 
 impl Home {
-    /// Takes its files from those of the data directory.
-    pub(crate) fn new(cx: &mut Cx, files: &mut Vec<PersistedFile>) -> Self {
-        let own: Vec<_> = files.extract_if(.., |it| it.name.starts_with(DIRECTORY)).collect();
-        let stored = Files::read(cx, &own);
-        cx.origin = stored.cluster.filter(|_| !cx.config().server);
-        cx.directory.set_origin(cx.origin);
+    pub(crate) fn new(cx: &mut Cx, files: &Files) -> Self {
+        if cx.config().server {
+            return Self::default();
+        }
+        let stored = Stored::read(cx, files);
+        cx.origin = stored.origin;
+        cx.directory.set_cluster(stored.generation().map(|it| it.cluster));
         Self { stored, ..Self::default() }
     }
 
-    /// Where this client agent has listened before.
-    pub(crate) const fn stored_address(&self) -> Option<SocketAddr> {
-        self.stored.address
+    /// The generation that this client agent would have after it has met a server with these tags, if that is another.
+    pub(crate) fn raised_by(&self, tags: &Tags) -> Option<Generation> {
+        let own = self.stored.generation()?;
+        Some(own.after_meeting(Generation::of(tags)?)).filter(|it| *it != own && !bug!(I13))
+    }
+
+    /// Whether this client agent may call a server with these tags.
+    pub(crate) fn may_call(&self, tags: &Tags) -> bool {
+        let Some((own, other)) = self.stored.generation().zip(Generation::of(tags)) else {
+            return true;
+        };
+        own.origin != other.origin || own.after_meeting(other).cluster == other.cluster || bug!(I13)
+    }
+
+    /// Stores the generation of this client agent. Its directory has to follow.
+    pub(crate) fn set_generation(
+        &mut self,
+        cx: &mut Cx,
+        local: &mut LocalSync,
+        generation: Generation,
+    ) {
+        self.store(cx, local, Stored { generation: Some(generation), ..self.stored.clone() });
     }
 
     /// The servers of a client agent have changed. It has no cluster while all of them are of an earlier release.
@@ -92,24 +163,27 @@ impl Home {
         origin: Option<ClusterId>,
     ) {
         if std::mem::replace(&mut cx.origin, origin) != origin {
-            cx.directory.set_origin(origin);
             membership.set_tags(cx.now(), &cx.tags());
         }
+        let mut stored = self.stored.clone();
+        if origin != stored.origin {
+            let former =
+                stored.origin.into_iter().chain(stored.former).filter(|it| Some(*it) != origin);
+            stored =
+                Stored { origin, former: former.take(FORMER_MAX).collect(), ..Stored::default() };
+        }
         let both = |it: &Member| Some([it.addr, (it.addr.ip(), ServerTags::of(it)?.port).into()]);
-        let mut files = Files {
-            cluster: origin,
-            address: Some(cx.config().lan_address()),
-            servers: own_servers(cx, membership).filter_map(both).flatten().collect(),
-            ..if origin == self.stored.cluster { self.stored.clone() } else { Files::default() }
-        };
-        files.told.extend(membership.told().filter(|it| files.servers.contains(it)));
-        self.store(cx, local, files);
+        stored.servers = own_servers(cx, membership).filter_map(both).flatten().collect();
+        stored.told.extend(membership.told().filter(|it| stored.servers.contains(it)));
+        self.store(cx, local, stored);
     }
 
-    fn store(&mut self, cx: &Cx, local: &mut LocalSync, files: Files) {
-        if files != self.stored {
-            local.save(cx.now(), files.changes(&self.stored));
-            self.stored = files;
+    fn store(&mut self, cx: &mut Cx, local: &mut LocalSync, stored: Stored) {
+        if stored != self.stored {
+            let both = stored.texts().into_iter().zip(self.stored.texts());
+            local.save(cx.now(), both.filter(|(new, old)| new != old).map(|it| it.0).collect());
+            cx.directory.set_cluster(stored.generation().map(|it| it.cluster));
+            self.stored = stored;
         }
     }
 
@@ -150,7 +224,7 @@ impl Home {
                 return membership.join(cx, PoolKind::Lan, id, join.told);
             }
             if answers && !join.by_operator {
-                self.store(cx, local, Files { rival: tags.origin(), ..self.stored.clone() });
+                self.store(cx, local, Stored { rival: tags.origin(), ..self.stored.clone() });
             }
             finish(cx, id, result);
         } else if let Some(tags) = self.offer(&join) {
@@ -166,10 +240,10 @@ impl Home {
         }
     }
 
-    fn store_told(&mut self, cx: &Cx, local: &mut LocalSync, join: &Join) {
-        let Files { servers, told, .. } = &self.stored;
+    fn store_told(&mut self, cx: &mut Cx, local: &mut LocalSync, join: &Join) {
+        let Stored { servers, told, .. } = &self.stored;
         let told = join.told.iter().copied().filter(|it| servers.contains(it) || told.contains(it));
-        self.store(cx, local, Files { told: told.collect(), ..self.stored.clone() });
+        self.store(cx, local, Stored { told: told.collect(), ..self.stored.clone() });
     }
 
     /// The servers from before a restart, unless the pool has newer ones or the agent has got other addresses.
@@ -184,7 +258,7 @@ impl Home {
         self.stored.servers.iter().copied().filter(move |_| is_valid)
     }
 
-    /// Whether the third or the fourth condition fails, after a join of the agent's own servers.
+    /// Whether the agent stays with its cluster, although none of its servers has answered a join.
     fn awaits(
         &self,
         cx: &Cx,
@@ -198,15 +272,38 @@ impl Home {
                 .iter()
                 .any(|it| it == silent || server.is_some_and(|server| server.listens_at(*it)))
         };
+        if join.by_operator {
+            return false;
+        }
+        if self.is_superseded(offer) {
+            return true;
+        }
         let is_rival = offer.origin() == self.stored.rival;
-        let mut successors = self.stored.told.iter().filter_map(|it| self.strangers.get(it));
-        let is_empty_successor = successors.any(|it| it.0.tags.origin() == offer.origin())
-            && !offer.contains_key(RESTORE_TAG);
-        !join.by_operator
-            && asked.silent.iter().any(|it| is_rival || is_empty_successor && is_told(it))
+        restored_at(offer) == Index(0) && asked.silent.iter().any(|it| is_rival || is_told(it))
     }
 
-    /// The tags of a server of another cluster that meets the first condition.
+    /// Whether the agent has left the cluster with these tags, and its own one has restored a backup since.
+    fn is_superseded(&self, tags: &Tags) -> bool {
+        tags.origin().is_some_and(|it| self.stored.former.contains(&it))
+            && self.stored.generation.is_some_and(|own| restored_at(tags) < own.restored_at)
+            && !bug!(I15)
+    }
+
+    /// The generation of the servers that an operator has just joined, if this client agent reaches none of its own.
+    pub(crate) fn chosen_generation(
+        &self,
+        cx: &Cx,
+        membership: &Membership,
+        id: RequestId,
+        outcome: &JoinOutcome,
+    ) -> Option<Generation> {
+        self.joins.get(&id).filter(|it| it.by_operator && cx.directory.are_all_silent())?;
+        let is_joined = |it: &&Member| outcome.joined.iter().any(|address| it.listens_at(*address));
+        let mut joined = own_servers(cx, membership).filter(is_joined);
+        joined.find(|it| !self.may_call(&it.tags)).and_then(|it| Generation::of(&it.tags))
+    }
+
+    /// The tags of a server of another cluster that answers at most addresses to join, or with most of its servers.
     fn offer(&self, join: &Join) -> Option<Tags> {
         let met = join.told.iter().filter_map(|it| self.strangers.get(it));
         let servers =
@@ -279,7 +376,7 @@ impl Home {
             .is_some_and(|(it, at)| cx.now() < *at + MEMORY && it.tags.origin() != cx.origin)
     }
 
-    /// The change of this agent's cluster, and the members of other ones that have spoken recently.
+    /// The change of this agent's cluster, and the members of other clusters and generations.
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
         let (now, node) = (cx.now(), &cx.config().name);
         let has_joined = |it: &Identity| {
@@ -305,7 +402,21 @@ impl Home {
         let shown = servers.into_iter().take(1).chain(clients.into_iter().take(SHOWN_MAX));
         let change =
             self.change.iter().filter(|it| now < it.1 + CHANGE_MEMORY).map(|it| it.0.clone());
-        change.chain(shown.map(finding)).collect()
+        change.chain(shown.map(finding)).chain(self.refused_servers(cx, membership)).collect()
+    }
+
+    /// The servers that are alive, and that this client agent may not call.
+    fn refused_servers(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for server in own_servers(cx, membership) {
+            if let Some((own, other)) = self.stored.generation().zip(Generation::of(&server.tags))
+                && server.status == Status::Alive
+                && !self.may_call(&server.tags)
+            {
+                findings.push(own.refusal(&cx.config().name, &server.name, other));
+            }
+        }
+        findings
     }
 }
 
@@ -340,6 +451,16 @@ fn describe(tags: &Tags) -> String {
 
 const STRANGER_ADVICE: &str = "If that agent only has the address of a failed member, remove the member with `tribune \
     force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it.";
+
+/// How many former clusters are remembered.
+const FORMER_MAX: usize = 16;
+
+const CLUSTER: &str = "identity/cluster";
+const GENERATION: &str = "identity/generation";
+const SERVERS: &str = "identity/servers";
+const TOLD: &str = "identity/join-addresses";
+const RIVAL: &str = "identity/other-cluster";
+const FORMER: &str = "identity/former-clusters";
 
 /// The id of a join without a client. Neither the shell nor a repeated write uses it.
 const OWN_JOIN: RequestId = RequestId(u64::MAX);

@@ -26,6 +26,7 @@ use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
 use crate::config::Encryption;
 use crate::cx::Cx;
 use crate::event::Event;
+use crate::identity::generation::RECOVERIES_TAG;
 use crate::output::Output;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
@@ -202,6 +203,11 @@ impl Gossip {
         self.heard_at + self.pool.config().probe_interval * 3 < now || self.pool.is_suspect(name)
     }
 
+    /// Whether the member with this name is suspected.
+    pub(crate) fn is_suspect(&self, name: &str) -> bool {
+        self.pool.is_suspect(name)
+    }
+
     /// Whether the member with this name has not itself answered the last probe.
     pub(crate) fn is_silent(&self, name: &str) -> bool {
         self.pool.is_silent(name)
@@ -279,6 +285,10 @@ impl Gossip {
     /// Leaves the pool. [`PoolEvent::Left`] follows.
     pub(super) fn leave(&mut self, now: Instant) {
         self.pool.leave(now);
+    }
+
+    pub(super) fn add_failed(&mut self, identity: Identity) {
+        self.pool.add_failed(identity);
     }
 
     /// Declares that a failed member has left. Returns `false` if there is no such member.
@@ -576,6 +586,8 @@ pub(crate) struct ServerTags {
     pub(crate) cluster: Option<ClusterId>,
     /// The first id of that cluster. Earlier releases do not announce it.
     pub(crate) origin: Option<ClusterId>,
+    /// The number of recoveries that have led to `cluster`, once the log of the server has them.
+    pub(crate) recoveries: Option<usize>,
 }
 
 impl ServerTags {
@@ -596,6 +608,7 @@ impl ServerTags {
             fresh: tag("fresh").is_some(),
             leaving: tag("leaving").is_some(),
             origin: member.tags.origin(),
+            recoveries: tag(RECOVERIES_TAG).and_then(|it| it.parse().ok()),
             cluster: tag("cluster").and_then(|it| it.parse().ok()),
         })
     }

@@ -113,6 +113,12 @@ pub(crate) enum Origin {
     Checkup(Index, Checkup),
     /// The search for a second agent with one id.
     Meeting(Errand),
+    /// This server, which asks a member at another address for its disk.
+    Move(ServerId, Arc<str>),
+    /// The leader, which asks a server for the hash of its state at this index.
+    Comparison(ServerId, Index),
+    /// The leader, which tells a server to halt or to stop. It repeats that while it is needed.
+    Notice,
     /// This server, which may have missed a change of a pool's keys.
     GossipKeys(PoolKind),
     /// The shell, which lacks a cluster key.
@@ -512,6 +518,9 @@ impl Origin {
             | Self::Claim(_)
             | Self::Checkup(..)
             | Self::Meeting(_)
+            | Self::Move(..)
+            | Self::Comparison(..)
+            | Self::Notice
             | Self::GossipKeys(_)
             | Self::Removal => None,
         }

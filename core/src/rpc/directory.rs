@@ -33,17 +33,15 @@ pub(crate) struct ServerDirectory {
     displaced: BTreeMap<ServerId, KnownServer>,
     /// The addresses in the Raft configuration, this server's included.
     members: BTreeMap<ServerId, Arc<str>>,
+    /// The other addresses of members at which this server has found them with a current disk.
+    moves: BTreeMap<ServerId, Arc<str>>,
     /// The addresses of the voters.
     voters: Arc<[String]>,
     /// The cluster in the Raft configuration of this server.
     configured: Option<ClusterId>,
-    /// By datacenter, the first id of the cluster that gets requests. In another datacenter, that stays the same as
+    /// By datacenter, an id of the cluster that gets requests. In another datacenter, that stays the same as
     /// long as one of its servers answers.
     origins: Origins,
-    /// The cluster whose servers a client agent calls, if a recovery has left several in its pool.
-    cluster: Option<ClusterId>,
-    /// The cluster to which one of its servers has changed, as in a recovery.
-    successor: Option<ClusterId>,
     /// How many calls have failed. Later failures come later in the order.
     failures: u64,
     /// Whether a join has failed while the servers were silent, and nothing was heard of a server since.
@@ -117,11 +115,10 @@ impl ServerDirectory {
             servers: BTreeMap::new(),
             displaced: BTreeMap::new(),
             members: BTreeMap::new(),
+            moves: BTreeMap::new(),
             voters: Arc::default(),
             configured: None,
             origins: BTreeMap::new(),
-            cluster: None,
-            successor: None,
             failures: 0,
             is_shut_out: false,
             rebalance_at: next_rebalance(now, rng),
@@ -131,7 +128,9 @@ impl ServerDirectory {
     /// Stores the addresses of the Raft configuration.
     pub(crate) fn set_configuration(&mut self, configuration: &Configuration) {
         let address = |id| configuration.address(id).map(|it| (id, Arc::from(it)));
-        self.members = configuration.members().filter_map(address).collect();
+        let members: BTreeMap<_, _> = configuration.members().filter_map(address).collect();
+        self.moves.retain(|id, _| members.get(id) == self.members.get(id));
+        self.members = members;
         self.configured = configuration.cluster();
         let voters = configuration.members().filter(|it| configuration.is_voter(*it));
         self.voters =
@@ -202,11 +201,6 @@ impl ServerDirectory {
         self.displaced.extend(replaced);
         self.displaced.retain(|other, it| *other != id && it.name != *name && it.is_alive());
         let before = self.servers.get(&id);
-        if before.and_then(|it| it.tags.cluster).is_some_and(|it| Some(it) == self.cluster)
-            && tags.cluster != self.cluster
-        {
-            self.successor = tags.cluster;
-        }
         let server = KnownServer {
             name: Arc::clone(name),
             datacenter: datacenter.into(),
@@ -221,7 +215,7 @@ impl ServerDirectory {
         self.servers.insert(id, server);
         self.is_shut_out = false;
         self.restore_displaced();
-        self.choose_cluster();
+        self.choose_origins();
         ids
     }
 
@@ -240,7 +234,7 @@ impl ServerDirectory {
         let known = self.servers.remove(&id).is_some();
         self.displaced.remove(&id);
         self.restore_displaced();
-        self.choose_cluster();
+        self.choose_origins();
         known
     }
 
@@ -251,21 +245,7 @@ impl ServerDirectory {
         }
         self.displaced.remove(&id);
         self.restore_displaced();
-        self.choose_cluster();
-    }
-
-    /// Stays with the servers of one cluster as long as one of them is alive. The answers of two clusters
-    /// have nothing to do with each other. After a recovery, gossip lists the lost servers as alive for a while, so
-    /// their silence is enough to follow the survivor.
-    fn choose_cluster(&mut self) {
         self.choose_origins();
-        let alive = self.servers.values().filter(|it| it.is_alive());
-        let is_lost = alive.clone().all(|it| it.tags.cluster != self.cluster || it.is_silent);
-        self.cluster = self.successor.take_if(|_| is_lost).or(self.cluster);
-        let clusters: BTreeSet<_> = alive.filter_map(|it| it.tags.cluster).collect();
-        if self.cluster.is_none_or(|it| !clusters.contains(&it)) {
-            self.cluster = clusters.first().copied().or(self.cluster);
-        }
     }
 
     fn choose_origins(&mut self) {
@@ -284,9 +264,9 @@ impl ServerDirectory {
         }
     }
 
-    /// Stores the cluster of this client agent.
-    pub(crate) fn set_origin(&mut self, origin: Option<ClusterId>) {
-        self.origins = origin.map(|it| (Arc::clone(&self.datacenter), it)).into_iter().collect();
+    /// Stores the cluster of this client agent. Only the servers of this generation and of later ones have had its id.
+    pub(crate) fn set_cluster(&mut self, cluster: Option<ClusterId>) {
+        self.origins = cluster.map(|it| (Arc::clone(&self.datacenter), it)).into_iter().collect();
     }
 
     pub(crate) const fn origins(&self) -> &Origins {
@@ -316,7 +296,7 @@ impl ServerDirectory {
         if let Some(server) = self.servers.get_mut(&id) {
             server.is_silent = is_silent;
         }
-        self.choose_cluster();
+        self.choose_origins();
     }
 
     /// An attempt to join has ended. After a success, this agent knows the current addresses.
@@ -372,12 +352,13 @@ impl ServerDirectory {
         }
         let rank = |(_, it): &(ServerId, &KnownServer)| {
             let distance = it.distance.map_or(u32::MAX, distance_bucket);
-            let is_foreign =
-                it.tags.origin.zip(self.origins.get(datacenter)).is_some_and(|it| it.0 != *it.1);
+            let is_foreign = self.origins.get(datacenter).is_some_and(|own| {
+                it.tags.origin.is_some_and(|it| it != *own) && it.tags.cluster != Some(*own)
+            });
             (is_foreign, it.penalty(now), it.tags.fresh, distance, it.tie_breaker)
         };
         let same_cluster = |it: &KnownServer| {
-            it.tags.cluster.is_none_or(|it| Some(it) == self.configured.or(self.cluster))
+            it.tags.cluster.zip(self.configured).is_none_or(|(theirs, own)| theirs == own)
         };
         let candidates = self.in_datacenter(datacenter);
         let candidates = candidates.filter(|(id, it)| !tried.contains(id) && same_cluster(it));
@@ -409,13 +390,34 @@ impl ServerDirectory {
         self.get(id).filter(|it| it.datacenter == self.datacenter)
     }
 
-    /// Where a server listens, by the pools, or else by the Raft configuration unless another server is there.
+    /// Where a server listens: by the pools, unless it is a member whose move is not accepted. Otherwise by the Raft
+    /// configuration, unless another server is there.
     pub(crate) fn address(&self, id: ServerId) -> Option<&Arc<str>> {
         let is_free = |address: &&Arc<str>| {
-            self.own_servers().all(|(_, it)| it.address != **address || !it.is_alive())
+            self.own_servers()
+                .all(|(other, it)| other == id || it.address != **address || !it.is_alive())
         };
-        let known = self.get(id).or_else(|| self.displaced.get(&id));
-        known.map(|it| &it.address).or_else(|| self.members.get(&id).filter(is_free))
+        let announced = self.announced(id).filter(|it| self.is_accepted(id, &it.address));
+        announced.map(|it| &it.address).or_else(|| self.members.get(&id).filter(is_free))
+    }
+
+    fn announced(&self, id: ServerId) -> Option<&KnownServer> {
+        self.get(id).or_else(|| self.displaced.get(&id))
+    }
+
+    fn is_accepted(&self, id: ServerId, address: &Arc<str>) -> bool {
+        self.members.get(&id).is_none_or(|it| it == address) || self.moves.get(&id) == Some(address)
+    }
+
+    /// The members of the Raft configuration that the pool has at an address that is not accepted.
+    pub(crate) fn open_moves(&self) -> impl Iterator<Item = (ServerId, &KnownServer)> {
+        let announced = self.members.keys().filter_map(|id| Some((*id, self.announced(*id)?)));
+        announced.filter(|(id, it)| it.is_alive() && !self.is_accepted(*id, &it.address))
+    }
+
+    /// Sends the messages for a member to this address, while the pool has it there.
+    pub(crate) fn accept_move(&mut self, id: ServerId, address: Arc<str>) {
+        self.moves.insert(id, address);
     }
 
     /// Whether messages for another server of this datacenter than `id` go to an address.

@@ -79,7 +79,7 @@ pub enum Kinship {
     Own,
 }
 
-/// By datacenter, the first id of the cluster whose servers may get an agent's requests.
+/// By datacenter, an id of the cluster whose servers may get an agent's requests.
 pub type Origins = BTreeMap<Arc<str>, ClusterId>;
 
 impl Kinship {
@@ -143,6 +143,7 @@ impl Call {
                 Some(node) => ("Meet a client agent", Agents, Node(&**node)),
                 None => ("Meet a server", Servers, Servers),
             },
+            Self::Compare(_) => ("Compare", Servers, Servers),
             Self::GossipKeys(..) => ("GossipKeys", Servers, Servers),
             Self::ClusterKey => ("ClusterKey", Servers, Servers),
         };

@@ -19,7 +19,8 @@
 //! bootstraps a cluster here, or until the leader of an existing one admits it.
 //!
 //! A server with a log delays a bootstrap, even if only gossip knows of it: it may have the last copy of the data. So
-//! does a silent address in `retry_join`, until client agents have had the time to tell of such a server.
+//! does a silent address in `retry_join`, until client agents have had the time to tell of such a server. A single
+//! server needs no agreement, but waits in the same way: its cluster may have grown before it has lost its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Status;
-use tribune_raft::Configuration;
+use tribune_raft::{Configuration, HardState};
 
 use super::consensus::Consensus;
 use crate::cx::Cx;
@@ -99,7 +100,7 @@ pub(crate) struct Bootstrap {
     proposal: Option<Proposal>,
     /// When this server has first looked at its pool.
     began: Option<Instant>,
-    /// Whether it waits for news of a silent address.
+    /// Whether it waits for news of an address to join.
     is_listening: bool,
     /// The servers with a log, by name, and since when each has failed.
     elders: BTreeMap<Arc<str>, (ServerId, Option<Instant>)>,
@@ -141,7 +142,10 @@ impl Bootstrap {
             return;
         }
         let silent = membership.silent_told_address();
-        self.is_listening = now < *self.began.get_or_insert(now) + NEWS_MAX && silent.is_some();
+        let began = *self.began.get_or_insert(now);
+        let is_untried = cx.config().bootstrap_expect == 1 && membership.awaits_first_join();
+        self.is_listening =
+            silent.is_some() && now < began + NEWS_MAX || is_untried && now < began + LOOKUP_MAX;
         let since = |name: &str| before.get(name).and_then(|it| it.1).unwrap_or(now);
         let servers =
             membership.lan().members().filter_map(|it| Some((it, ServerTags::of(it)?.fresh)));
@@ -171,7 +175,7 @@ impl Bootstrap {
     /// The failed server for which this one waits.
     pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
         let is_awaited =
-            |since: Instant| cx.now() < since + FAILED_MAX && 1 < cx.config().bootstrap_expect;
+            |since: Instant| cx.now() < since + FAILED_MAX && 0 < cx.config().bootstrap_expect;
         let (name, _) = self.elders.iter().find(|it| it.1.1.is_some_and(is_awaited))?;
         let problem = format!(
             "The server {name} is down, and may have the last copy of the data. Servers without data wait for it for a \
@@ -187,6 +191,15 @@ impl Bootstrap {
             return;
         }
         let own = consensus.raft().id();
+        let is_new =
+            consensus.cluster().is_none() && consensus.raft().hard_state() == HardState::default();
+        if is_new && cx.config().bootstrap_expect == 1 && !self.delays(cx.now(), &[]) {
+            return write_first_entry(
+                cx,
+                consensus,
+                vec![ServerAddress { id: own, address: cx.config().rpc_address() }],
+            );
+        }
         let servers = if has_only_begun(consensus) {
             first_voters(consensus)
         } else {
@@ -341,13 +354,16 @@ fn begin_cluster(cx: &mut Cx, consensus: &mut Consensus, servers: Vec<ServerAddr
     if !consensus.is_fresh() || consensus.cluster().is_some() {
         return;
     }
-    let count = servers.len();
+    cx.event(Event::Bootstrapped { servers: servers.len() });
+    write_first_entry(cx, consensus, servers);
+}
+
+fn write_first_entry(cx: &mut Cx, consensus: &mut Consensus, servers: Vec<ServerAddress>) {
     let voters = Configuration::of_voters(servers.into_iter().map(|it| (it.id, it.address)));
     consensus
         .update(cx, |raft, now| raft.bootstrap(now, voters))
         .expect("a server without a log can begin a cluster");
     consensus.update_directory(cx);
-    cx.event(Event::Bootstrapped { servers: count });
 }
 
 fn on_admit(cx: &mut Cx, consensus: &mut Consensus, clusters: &[ClusterId]) {
@@ -369,6 +385,9 @@ const PROPOSAL_MAX: Duration = Duration::from_secs(1);
 
 /// How long client agents may take to reach a new server at the address of an old one.
 const NEWS_MAX: Duration = Duration::from_secs(4);
+
+/// How long the addresses to join may take to be looked up and tried.
+const LOOKUP_MAX: Duration = Duration::from_secs(10);
 
 /// How long a failed server with a log keeps others from bootstrapping a new cluster.
 const FAILED_MAX: Duration = Duration::from_secs(60);

@@ -72,14 +72,9 @@ impl Consensus {
         seed: u64,
     ) -> Self {
         let (config, now) = (cx.config(), cx.now());
-        let is_new = restored == raft::Restored::default();
         let snapshot = restored.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
         let id = ServerId::from(config.id);
         let mut raft = raft::Node::new(id, config.raft.clone(), restored, seed, now);
-        if config.bootstrap_expect == 1 && is_new {
-            raft.bootstrap(now, Configuration::of_voters([(id, config.rpc_address())]))
-                .expect("a server without a log can begin a cluster");
-        }
         let recovering = recover.is_some();
         if let Some(configuration) = recover {
             raft.recover(now, configuration)
@@ -343,6 +338,12 @@ impl Consensus {
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         // Entries from before a recovery still have the old id.
         self.admitted.or_else(|| self.raft.configuration().cluster())
+    }
+
+    /// The number of recoveries that have led to that cluster. `None` while the configuration does not show it.
+    pub(crate) fn recoveries(&self) -> Option<usize> {
+        let (last, former) = self.raft.configuration().clusters.split_last()?;
+        (Some(*last) == self.cluster()).then_some(former.len())
     }
 
     /// A leader has admitted this server to a cluster.

@@ -1,7 +1,7 @@
 //! Discovery: fills the server directory from the members of the LAN pool.
 //!
-//! Gossip finds the servers. Raft does not depend on it: a message goes to the address that the pool
-//! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
+//! Gossip finds the servers. Raft does not depend on it: a message goes to the address in the Raft configuration,
+//! unless the pool knows of a [move](super::moves). So a cluster keeps its quorum when packets are
 //! blocked. Where TLS proves roles, only the servers that have confirmed their claims get here.
 
 use std::net::SocketAddr;
@@ -14,6 +14,7 @@ use tribune_state::Format;
 use super::consensus::Consensus;
 use crate::cx::Cx;
 use crate::event::Event;
+use crate::identity::generation::RECOVERIES_TAG;
 use crate::membership::{Membership, ServerTags};
 use crate::rpc::directory::KnownServer;
 
@@ -38,6 +39,7 @@ struct Announced {
     acl: Option<&'static str>,
     leaving: bool,
     cluster: Option<ClusterId>,
+    recoveries: Option<usize>,
     formats: [Format; 2],
 }
 
@@ -77,6 +79,25 @@ impl Discovery {
         }
     }
 
+    /// Passes a new Raft configuration to the pool and the directory, before it is committed: a server may never learn
+    /// that it is. Returns whether there was one.
+    pub(super) fn share_configuration(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        consensus: &Consensus,
+    ) -> bool {
+        let (raft, all) = (consensus.raft(), consensus.raft().configuration());
+        if self.shared.replace(raft.configuration_index()) == self.shared {
+            return false;
+        }
+        let others = all.members().filter(|it| *it != raft.id());
+        let address = |id: ServerId| Some((id.into(), all.address(id)?.parse().ok()?));
+        membership.set_servers(others.filter_map(address).collect());
+        consensus.update_directory(cx);
+        true
+    }
+
     /// Announces in the member tags what has changed about this server. `leaving`: it leaves permanently.
     pub(super) fn announce(
         &mut self,
@@ -86,16 +107,13 @@ impl Discovery {
         leaving: bool,
     ) {
         let (raft, all) = (consensus.raft(), consensus.raft().configuration());
-        if self.shared.replace(raft.configuration_index()) != self.shared {
-            let others = all.members().filter(|it| *it != raft.id());
-            let address = |id: ServerId| Some((id.into(), all.address(id)?.parse().ok()?));
-            membership.set_servers(others.filter_map(address).collect());
-        }
         cx.origin = all.clusters.first().copied();
         let (repairs, origin, acl) = (raft.is_repairing(), cx.origin, cx.config().acl_tag());
         let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
         let formats = cx.formats.tags().map(|it| it.1);
-        let announced = Announced { fresh, repairs, origin, acl, leaving, cluster, formats };
+        let recoveries = consensus.recoveries().filter(|_| !raft.is_recovering());
+        let announced =
+            Announced { fresh, repairs, origin, acl, leaving, cluster, recoveries, formats };
         if announced == self.announced {
             return;
         }
@@ -116,6 +134,9 @@ impl Discovery {
         }
         if let Some(cluster) = cluster {
             tag("cluster", cluster.to_string());
+        }
+        if let Some(recoveries) = recoveries {
+            tag(RECOVERIES_TAG, recoveries.to_string());
         }
         membership.set_tags(cx.now(), &tags);
     }

@@ -27,6 +27,7 @@ use tribune_state::{
 use super::consensus::{Consensus, LeaderClock};
 use super::contact::GossipContact;
 use super::discovery::REPAIR_TAG;
+use super::moves::Moves;
 use super::operator;
 use super::replica::Replica;
 use super::write::{Writes, usable_format};
@@ -69,6 +70,7 @@ pub(crate) struct LeaderContext<'a> {
     pub(super) replica: &'a Replica,
     pub(super) writes: &'a mut Writes,
     pub(super) contact: &'a GossipContact,
+    pub(super) moves: &'a Moves,
 }
 
 impl LeaderContext<'_> {

@@ -1,16 +1,19 @@
 //! The server's part in the pool of its datacenter.
 
-use tribune_api::diagnosis::Finding;
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::keyring::KeyringResult;
 use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
-use tribune_gossip::{Change, Member, MemberEvent};
+use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Server;
 use super::discovery::{self, Discovery};
 use super::leadership::Leadership;
+use super::moves;
 use crate::cx::Cx;
 use crate::event::Event;
+use crate::identity::generation::separate_recoveries;
+use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
 use crate::pool_kind::PoolKind;
@@ -22,6 +25,8 @@ impl Server {
         if let Some(event) = cx.formats.follow(self.replica.view().format()) {
             cx.event(Event::Format(event));
         }
+        self.is_comparison_due |=
+            self.discovery.share_configuration(cx, membership, &self.consensus);
         self.discovery.announce(cx, membership, &self.consensus, is_leaving);
     }
 
@@ -68,7 +73,12 @@ impl Server {
 
     /// A member is alive, and may be a server.
     fn discover(&mut self, cx: &mut Cx, membership: &mut Membership, member: &Member) {
-        if Discovery::on_member(cx, &self.consensus, member) {
+        let successor = moves::successor(self.raft(), self.replica.view(), member);
+        if let Some(id) = successor.and_then(|it| it.id).filter(|_| self.is_recent(cx)) {
+            // The pool has given the name away, because its holder has not answered.
+            cx.directory.mark_failed(cx.now(), id.into());
+            self.is_comparison_due = true;
+        } else if Discovery::on_member(cx, &self.consensus, member) {
             let format = self.replica.view().format();
             if ServerTags::of(member).is_some_and(|it| it.format < format) {
                 cx.event(Event::OutdatedServer { name: member.name.to_string(), format });
@@ -79,9 +89,16 @@ impl Server {
     }
 
     /// Decides about the servers in the directory, which has all news of the pool. Returns whether that was due.
-    pub(crate) fn compare_servers(&mut self, cx: &mut Cx, membership: &mut Membership) -> bool {
+    pub(crate) fn compare_servers(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+    ) -> bool {
         let is_due = std::mem::take(&mut self.is_comparison_due);
         if is_due {
+            self.halt.compare_generations(cx, &mut self.consensus, local);
+            self.moves.check(cx, self.consensus.raft());
             self.bootstrap.look_for_logs(cx, membership, &self.consensus);
             self.bootstrap.propose(cx, &mut self.consensus);
             self.lead(cx, membership, Leadership::update_configuration);
@@ -108,9 +125,54 @@ impl Server {
     }
 
     /// The problems that only the components of this server know.
-    pub(crate) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
-        let own = [self.contact.finding(cx, &self.consensus), self.bootstrap.finding(cx)];
-        own.into_iter().flatten().chain(self.leadership.iter().flat_map(|it| it.findings(cx)))
+    pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
+        let mut findings = self.moves.findings(cx);
+        findings.extend(self.separate_recovery(cx, membership));
+        findings
+            .extend(self.halt.finding(cx).or_else(|| self.contact.finding(cx, &self.consensus)));
+        findings.extend(self.bootstrap.finding(cx));
+        findings.extend(self.comparisons.finding(cx));
+        if let Some(leadership) = &self.leadership {
+            findings.extend(leadership.findings(cx));
+            findings.extend(self.refused_servers(cx));
+        }
+        findings
+    }
+
+    /// That a server is alive whose cluster is neither an earlier nor a later generation of this one. The two refuse each
+    /// other's calls, so only gossip shows that.
+    fn separate_recovery(&self, cx: &Cx, membership: &Membership) -> Option<Finding> {
+        let (own, recoveries) =
+            (&self.raft().configuration().clusters, self.consensus.recoveries()?);
+        let is_recovering = self.raft().is_recovering();
+        for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
+            if let Some(tags) = ServerTags::of(member)
+                && tags.origin == cx.origin
+                && tags.cluster.is_some_and(|it| !own.contains(&it))
+                && tags.recoveries.map_or(is_recovering, |it| it <= recoveries)
+            {
+                return Some(separate_recoveries(&cx.config().name, &member.name));
+            }
+        }
+        None
+    }
+
+    /// The servers that this leader does not add, because they cannot apply its log.
+    fn refused_servers(&self, cx: &Cx) -> Vec<Finding> {
+        let (format, mut findings) = (self.replica.view().format(), Vec::new());
+        for (id, server) in cx.directory.own_servers() {
+            let (name, supported) = (server.name(), server.tags().format);
+            if server.is_alive() && supported < format && !self.raft().configuration().is_member(id)
+            {
+                let problem = format!(
+                    "The leader does not add {name}: the data has format {format}, and {name} supports only format \
+                     {supported}."
+                );
+                let advice = "Upgrade that server, raise or remove its max_format, and restart it.";
+                findings.push(Severity::Warning.finding("server_refused", name, problem, advice));
+            }
+        }
+        findings
     }
 
     /// What a recent state shows about a token.

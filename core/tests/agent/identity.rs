@@ -30,7 +30,7 @@ fn a_copy_of_a_server_stops_while_the_original_runs() {
 
 /// Machines are often stopped or suspended for a clone.
 #[test]
-fn of_a_server_and_its_copy_the_newer_process_stops_when_they_meet_later() {
+fn a_server_whose_copy_has_got_its_vote_stops_when_it_returns() {
     for is_restarted in [false, true] {
         in_both_modes(3, |mut world| {
             world.run(secs(5));
@@ -50,12 +50,11 @@ fn of_a_server_and_its_copy_the_newer_process_stops_when_they_meet_later() {
                 world.resume(&original);
             }
             world.run(secs(5));
-            let (newer, older) = if is_restarted { (original, copy) } else { (copy, original) };
-            assert!(world.agent(&newer).refusal().is_some());
-            world.stop(&newer);
+            assert!(world.agent(&original).refusal().is_some());
+            world.stop(&original);
             world.run(secs(10));
-            assert_votes_at_its_address(&world, &older);
-            assert!(world.agent(&older).view().snapshot.all().kv_get(b"x").1.is_some());
+            assert_votes_at_its_address(&world, &copy);
+            assert!(world.agent(&copy).view().snapshot.all().kv_get(b"x").1.is_some());
         });
     }
 }

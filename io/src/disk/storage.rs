@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::{Bytes, BytesMut};
 use tribune_base::cbor;
 use tribune_base::id::LogId;
+use tribune_core::comparison::{HashJob, StateHash};
 use tribune_local::PersistedFile;
 use tribune_raft::SnapshotMeta;
 use tribune_state::{Snapshot, Store};
@@ -55,6 +56,11 @@ pub trait Storage: Clone + Send + Sync + 'static {
         &self,
         meta: SnapshotMeta,
     ) -> impl Future<Output = io::Result<Store>> + Send;
+
+    /// Hashes a state, which takes about as long as to encode its snapshot.
+    fn hash(&self, job: HashJob) -> impl Future<Output = io::Result<StateHash>> + Send {
+        async { Ok(job.run()) }
+    }
 }
 
 /// Files in a data directory. This process has locked it.
@@ -183,6 +189,10 @@ impl Storage for FileStorage {
     async fn install_snapshot(&self, meta: SnapshotMeta) -> io::Result<Store> {
         let dir = self.dir.join(SNAPSHOTS);
         blocking(move || snapshot::install(&dir, meta.last)).await
+    }
+
+    async fn hash(&self, job: HashJob) -> io::Result<StateHash> {
+        blocking(move || Ok(job.run())).await
     }
 }
 

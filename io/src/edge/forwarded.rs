@@ -152,11 +152,12 @@ async fn answer(
     dns: &Settings,
     from: ServerId,
     peer: &Peer,
-    Forward { request, recipient }: Forward,
+    forward: Forward,
     tracking: Option<Tracking>,
     wait: Duration,
 ) -> Result<Reply, RpcError> {
-    recipient.check(&agent.view())?;
+    forward.check(&agent.view())?;
+    let Forward { request, recipient } = forward;
     let answer = match request {
         Request::Http(request) if let Some(it) = tracking.filter(|it| it.is_inquiry()) => {
             Box::pin(answer_inquiry(agent, &request.as_request(), &recipient, it, wait)).await

@@ -71,8 +71,11 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let measured = meter.read(agent.now());
     let mut observed = agent.observer().lock();
     observed.journal.set_exclusion(agent.view().exclusion);
-    for (address, reason) in meter.take_refusals() {
-        observed.journal.record(agent.now(), Incident::Refused { address, reason });
+    for (address, refusal) in meter.take_refusals() {
+        if let (true, Ok(address)) = (refusal.has_foreign_authority, address.parse()) {
+            observed.journal.on_foreign_authority(agent.now(), address);
+        }
+        observed.journal.record(agent.now(), Incident::Refused { address, reason: refusal.reason });
     }
     let process = ProcessStats {
         time: wall(agent),

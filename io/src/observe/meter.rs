@@ -105,7 +105,7 @@ impl Meter {
     }
 
     /// As [`Rpc::take_refusals`].
-    pub(crate) fn take_refusals(&self) -> BTreeMap<String, String> {
+    pub(crate) fn take_refusals(&self) -> BTreeMap<String, crate::rpc::Refusal> {
         self.rpc.get().map(Rpc::take_refusals).unwrap_or_default()
     }
 

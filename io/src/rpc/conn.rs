@@ -513,7 +513,7 @@ impl<N: Net> Conn<N> {
         let is_invalid = !matches!(error, HandshakeError::Io(_));
         self.rpc.counts().invalid.add(u64::from(is_invalid));
         if error.is_mismatch() {
-            self.rpc.record_refusal(peer.to_owned(), error.to_string());
+            self.rpc.record_refusal(peer.to_owned(), error.refusal());
         }
         if !self.rpc.0.log_throttle.is_due(peer) {
             return;

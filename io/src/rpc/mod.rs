@@ -99,6 +99,7 @@ pub use pool::{CallResult, Pool};
 pub use preamble::Preamble;
 pub use reception::{AgentNet, Port};
 pub use refusal::GossipNetworks;
+pub(crate) use refusal::Refusal;
 pub use serve::{Received, Responses, Server};
 
 /// The state that all connections of one agent share. Clones share it too.

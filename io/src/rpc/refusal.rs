@@ -22,8 +22,16 @@ pub struct GossipNetworks {
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     networks: OnceLock<GossipNetworks>,
-    /// The reasons by the peer's address, until a diagnosis takes them.
-    recent: Mutex<BTreeMap<String, String>>,
+    /// By the peer's address, until a diagnosis takes them.
+    recent: Mutex<BTreeMap<String, Refusal>>,
+}
+
+/// Why a connection was refused.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reason: String,
+    /// Whether the peer has shown a certificate that no trusted authority has signed.
+    pub(crate) has_foreign_authority: bool,
 }
 
 impl Rpc {
@@ -52,15 +60,17 @@ impl Rpc {
         !self.accepts_gossip(*pool, ip) || !self.accepts_gossip(*pool, from.ip())
     }
 
-    pub(super) fn record_refusal(&self, address: String, reason: String) {
+    pub(super) fn record_refusal(&self, address: String, refusal: Refusal) {
         let mut recent = self.0.refusals.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        if recent.len() < RECENT_MAX {
-            recent.insert(address, reason);
+        if recent.len() < RECENT_MAX
+            || refusal.has_foreign_authority && recent.len() < 4 * RECENT_MAX
+        {
+            recent.insert(address, refusal);
         }
     }
 
     /// Returns the refusals since the last call: the addresses of the peers, and the reasons.
-    pub(crate) fn take_refusals(&self) -> BTreeMap<String, String> {
+    pub(crate) fn take_refusals(&self) -> BTreeMap<String, Refusal> {
         std::mem::take(&mut self.0.refusals.recent.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -70,7 +80,13 @@ impl HandshakeError {
     pub(super) const fn is_mismatch(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Tls(_))
     }
+
+    pub(super) fn refusal(&self) -> Refusal {
+        let has_foreign_authority =
+            matches!(self, Self::Tls(it) if crate::tls::is_foreign_authority(it));
+        Refusal { reason: self.to_string(), has_foreign_authority }
+    }
 }
 
-/// Further refusals are only logged.
+/// Further refusals are only logged. Those of foreign authorities get more room, because the diagnosis counts them.
 const RECENT_MAX: usize = 8;

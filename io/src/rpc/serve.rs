@@ -223,7 +223,9 @@ impl Server {
                 if matches!(&ended, Ended::Handshake(it) if it.is_mismatch())
                     || matches!(ended, Ended::Outside)
                 {
-                    self.rpc.record_refusal(ip.to_string(), ended.to_string());
+                    let refusal =
+                        super::Refusal { reason: ended.to_string(), has_foreign_authority: false };
+                    self.rpc.record_refusal(ip.to_string(), refusal);
                 }
                 self.rpc.counts().invalid.add(1);
                 if self.rpc.0.log_throttle.is_due(&format!("from {ip}: {:.64}", ended.to_string()))

@@ -35,7 +35,7 @@ pub use credentials::{Files, FilesError, Material};
 pub use dial::ConnectError;
 pub(crate) use dial::{connect, lookup, reason};
 pub use https::{Accepting, Https, HttpsListener};
-pub(crate) use refusal::describe;
+pub(crate) use refusal::{describe, is_foreign_authority};
 pub use settings::{Settings, SettingsError, cipher_suite};
 
 /// Opens connections. Trusts the certificate authorities in its [`Files`], or else those of the system.

@@ -30,6 +30,15 @@ pub(crate) fn describe(error: &Error) -> String {
     error.to_string()
 }
 
+/// Whether no trusted authority has signed the peer's certificate. One of them may have the name of its issuer.
+pub(crate) fn is_foreign_authority(error: &Error) -> bool {
+    let Error::InvalidCertificate(cause) = error else { return false };
+    if let CertificateError::Other(other) = cause {
+        return matches!(other.0.downcast_ref(), Some(webpki::Error::InvalidSignatureForPublicKey));
+    }
+    matches!(cause, CertificateError::UnknownIssuer | CertificateError::BadSignature)
+}
+
 /// Continues the words "the certificate".
 #[allow(clippy::wildcard_enum_match_arm)] // The enum of the library has many variants.
 pub(super) fn flaw(error: &webpki::Error) -> String {

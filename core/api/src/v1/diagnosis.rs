@@ -94,7 +94,7 @@ pub struct Report {
     /// Whether it is a server that leads or follows a leader.
     #[n(3)]
     pub has_leader: bool,
-    /// The voters of its Raft configuration.
+    /// The voters of its Raft configuration. Empty if it has no log, or has halted.
     #[n(4)]
     pub voters: Vec<SocketAddr>,
     /// The median time to make a batch of the log durable: in the last minute, or else since the start.
@@ -140,9 +140,14 @@ impl Finding {
         ["no_cluster", "no_leader", "no_quorum", "no_servers"].contains(&self.kind.as_str())
     }
 
-    /// Whether other agents refuse the subject, which then cannot tell which of them are running.
+    /// Whether the subject takes no part in its cluster, and so cannot tell whether that works.
     pub fn is_exclusion(&self) -> bool {
-        ["evicted", "cluster_key"].contains(&self.kind.as_str())
+        ["evicted", "cluster_key"].contains(&self.kind.as_str()) || self.is_halt()
+    }
+
+    /// Whether the subject is a server that runs, but does not vote or answer until an operator acts.
+    fn is_halt(&self) -> bool {
+        ["server_diverged", "server_superseded"].contains(&self.kind.as_str())
     }
 
     /// Whether this stands for the findings that a server has not shown.

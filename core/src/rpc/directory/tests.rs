@@ -136,48 +136,18 @@ fn a_server_replaces_the_ones_with_its_name_or_address() {
 }
 
 #[test]
-fn a_client_agent_stays_with_one_of_two_clusters_while_a_server_of_it_is_alive() {
-    let mut rng = Rng::new(1);
-    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
-    for (id, cluster) in [(1, 7), (2, 5), (3, 7)] {
-        let tags =
-            ServerTags { cluster: Some(ClusterId(cluster)), ..at(&format!("10.0.0.{id}:8300")) };
-        directory.insert(ServerId(id), (&format!("n{id}").into(), "dc2"), tags, &mut rng);
-    }
-    let servers = |directory: &ServerDirectory| -> BTreeSet<u128> {
-        order(directory, Instant::START).into_iter().collect()
-    };
-    assert_eq!(servers(&directory), BTreeSet::from([1, 3]));
-    directory.remove(ServerId(1));
-    assert_eq!(servers(&directory), BTreeSet::from([3]));
-    directory.mark_failed(Instant::START, ServerId(3));
-    assert_eq!(servers(&directory), BTreeSet::from([2]));
-}
-
-#[test]
-fn a_client_agent_follows_the_survivor_of_a_recovery_once_the_others_are_silent() {
-    let mut rng = Rng::new(1);
-    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
-    for (id, cluster) in [(1, 7), (2, 7), (3, 7), (4, 5), (1, 9)] {
-        let tags =
-            ServerTags { cluster: Some(ClusterId(cluster)), ..at(&format!("10.0.0.{id}:8300")) };
-        directory.insert(ServerId(id), (&format!("n{id}").into(), "dc2"), tags, &mut rng);
-    }
-    directory.set_silent(ServerId(2), true);
-    assert_eq!(BTreeSet::from_iter(order(&directory, Instant::START)), BTreeSet::from([2, 3]));
-    directory.set_silent(ServerId(3), true);
-    assert_eq!(order(&directory, Instant::START), [1]);
-}
-
-#[test]
 fn a_server_that_no_pool_knows_has_the_address_of_the_raft_configuration() {
     let mut directory = directory(1);
     let member = |id: u128| (ServerId(id), format!("10.1.0.{id}:8300"));
     directory.set_configuration(&Configuration::of_voters([member(1), member(9)]));
-    let address = |id| directory.address(ServerId(id)).map(|it| &**it);
-    assert_eq!(address(9), Some("10.1.0.9:8300"));
-    assert_eq!(address(1), Some("10.0.0.1:8300"), "the pool knows better");
-    assert_eq!(address(8), None);
+    let address = |directory: &ServerDirectory, id| directory.address(ServerId(id)).cloned();
+    assert_eq!(address(&directory, 9).as_deref(), Some("10.1.0.9:8300"));
+    assert_eq!(address(&directory, 8), None);
+    assert_eq!(address(&directory, 1).as_deref(), Some("10.1.0.1:8300"), "its move is open");
+    directory.accept_move(ServerId(1), "10.0.0.1:8300".into());
+    assert_eq!(address(&directory, 1).as_deref(), Some("10.0.0.1:8300"));
+    directory.set_configuration(&Configuration::of_voters([(ServerId(1), "10.2.0.1:8300".into())]));
+    assert_eq!(address(&directory, 1).as_deref(), Some("10.2.0.1:8300"), "it has moved on");
 }
 
 #[test]

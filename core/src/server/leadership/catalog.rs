@@ -17,10 +17,11 @@
 //! leader. A client agent writes them itself, and the leader then adds `serfHealth`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use tribune_base::bug;
-use tribune_base::id::{Index, ServerId};
+use tribune_base::id::{Index, NodeId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, Status as MemberStatus};
 use tribune_state::catalog::{Name, SERF_HEALTH, fold};
@@ -32,6 +33,7 @@ use super::LeaderContext;
 use crate::config::{Config, SEGMENT_META};
 use crate::membership::ServerTags;
 use crate::server::AGENT_FAILED;
+use crate::server::moves::successor;
 
 /// What the leader remembers for its comparisons.
 #[derive(Debug, Default)]
@@ -153,7 +155,9 @@ impl CatalogSync {
             return;
         }
         self.awaited.remove(&fold(&member.name));
+        let successor = successor(leader.consensus.raft(), leader.replica.view(), member);
         let entry = match member.status {
+            _ if let Some(node) = successor => failure_of_successor(leader, node, member),
             _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
             MemberStatus::Alive | MemberStatus::Leaving if is_hint(leader, member) => {
                 self.hinted_registration(leader, member)
@@ -204,9 +208,7 @@ impl CatalogSync {
         }
         self.awaited.insert(fold(&member.name), Arc::clone(&member.name));
         // An agent with a new id can take the name only from a node that has failed.
-        let owner = known.filter(|it| it.id.is_some_and(|id| id != member.id))?;
-        let is_passing = serf_health_of(rows, &owner.name)?.status == Status::Passing;
-        is_passing.then(|| failure(owner, &leader.cx.config().datacenter).into())
+        failure_if_passing(leader, known.filter(|it| it.id.is_some_and(|id| id != member.id))?)
     }
 
     /// Compares the members again whose agents have written their nodes.
@@ -228,7 +230,7 @@ impl CatalogSync {
 
     /// Marks nodes as failed, and later deregisters them, if they were members but are not in the pool.
     /// After a restart of the whole pool, its members return one by one. Therefore each gets some time
-    /// first.
+    /// first. The pool then lists a client agent as failed, as it would have without the restart.
     fn compare_unknown(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
         let reconnect = leader.cx.config().gossip.reconnect_timeout;
@@ -236,10 +238,31 @@ impl CatalogSync {
         let unknown = agents.filter(|it| leader.membership.lan().member(&it.node).is_none());
         let unknown: BTreeMap<_, _> = unknown.map(|it| (it.node.clone(), it.status)).collect();
         self.unknown.retain(|name, _| unknown.contains_key(name));
+        let mut has_added = false;
         for (name, status) in unknown {
+            let is_first = !self.unknown.contains_key(&name);
             let since = *self.unknown.entry(name.clone()).or_insert(now);
-            if since + UNKNOWN_MAX.min(reconnect) <= now && !self.believes_silence(leader) {
+            let agent = AbsentAgent::of(leader, &name);
+            let probed = agent.as_ref().and_then(|it| it.gossip);
+            let is_expected = agent.as_ref().is_some_and(|it| !it.is_restored);
+            let failed_at =
+                since + if is_expected { ABSENT_MAX } else { UNKNOWN_MAX }.min(reconnect);
+            if now < failed_at {
+                self.next = self.next.min(failed_at);
+                leader.membership.join_members(now, Vec::from_iter(probed.filter(|_| is_first)));
                 continue;
+            }
+            if !self.believes_silence(leader) {
+                continue;
+            }
+            if let Some(AbsentAgent { id, ip, gossip, .. }) = agent {
+                leader.membership.add_failed(
+                    leader.cx,
+                    &name,
+                    id,
+                    gossip.unwrap_or_else(|| (ip, 0).into()),
+                );
+                has_added = true;
             }
             if since + reconnect <= now {
                 self.propose(leader, deregister(name));
@@ -257,6 +280,35 @@ impl CatalogSync {
                 self.propose(leader, Command::from(failure));
             }
         }
+        if has_added {
+            let alive = other_members(leader).filter(|it| it.status == MemberStatus::Alive);
+            let addrs = alive.map(|it| it.addr).take(INFORMED_MAX).collect();
+            leader.membership.join_members(now, addrs);
+        }
+    }
+}
+
+/// A client agent that the catalog has, and the pool lacks.
+struct AbsentAgent {
+    id: NodeId,
+    ip: IpAddr,
+    /// Whether it may belong to the cluster of a backup. That may still run, and must not be disturbed.
+    is_restored: bool,
+    /// Where to look for it: the catalog has no ports, so at that of the leader.
+    gossip: Option<SocketAddr>,
+}
+
+impl AbsentAgent {
+    fn of(leader: &LeaderContext<'_>, name: &str) -> Option<Self> {
+        let state = leader.replica.view();
+        let node = state.all().node(name).1?;
+        let id = node
+            .id
+            .filter(|it| !leader.consensus.raft().configuration().is_member((*it).into()))?;
+        let (ip, own) = (node.address.parse().ok()?, leader.cx.config().lan_address());
+        let is_restored = node.create <= state.restored_at();
+        let gossip = (!is_restored && ip != own.ip()).then(|| (ip, own.port()).into());
+        Some(Self { id, ip, is_restored, gossip })
     }
 }
 
@@ -348,6 +400,29 @@ fn failure(node: &Node, datacenter: &str) -> Command {
         skip_node_update: true,
         ..Registration::default()
     })
+}
+
+/// The same for a node whose name another member has taken. `None` if the catalog has it.
+fn failure_if_passing(leader: &LeaderContext<'_>, node: &Node) -> Option<Entry> {
+    let is_passing =
+        serf_health_of(leader.replica.view().all(), &node.name)?.status == Status::Passing;
+    is_passing.then(|| failure(node, &leader.cx.config().datacenter).into())
+}
+
+/// The same for a server of which the pool has only the predecessor. That may be old news, so Raft has to agree.
+fn failure_of_successor(
+    leader: &LeaderContext<'_>,
+    node: &Node,
+    replaced: &Member,
+) -> Option<Entry> {
+    let raft = leader.consensus.raft();
+    let peer = raft.peers().into_iter().find(|it| node.id == Some(it.id.into()))?;
+    let answers =
+        peer.contact.is_some_and(|at| leader.cx.now() < at + raft.config().election_timeout);
+    if answers || matches!(replaced.status, MemberStatus::Alive | MemberStatus::Leaving) {
+        return None;
+    }
+    failure_if_passing(leader, node)
 }
 
 /// The registration of a member that has failed. `None` if the catalog has it, or does not have the node.
@@ -442,3 +517,9 @@ const SLICE_INTERVAL: Duration = Duration::from_millis(4);
 
 /// How long a node may be missing in the pool before it counts as failed.
 const UNKNOWN_MAX: Duration = Duration::from_secs(60);
+
+/// The same for a client agent of this cluster, which joins within seconds if it runs.
+const ABSENT_MAX: Duration = Duration::from_secs(15);
+
+/// So many members learn of such a failure at once, and the others when they next compare their lists.
+const INFORMED_MAX: usize = 16;

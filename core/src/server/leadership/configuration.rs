@@ -4,16 +4,18 @@
 use std::collections::BTreeMap;
 
 use tribune_base::bug;
-use tribune_base::id::ServerId;
+use tribune_base::id::{NodeId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Status;
 use tribune_raft::{Change, PeerStatus};
 
 use super::LeaderContext;
+use crate::identity::Meeting;
 use crate::message::ServerMessage;
-use crate::rpc::ServerIdentity;
-use crate::rpc::calls::Checkup;
+use crate::rpc::calls::{Checkup, Origin, Target};
+use crate::rpc::{Call, ServerIdentity};
 use crate::server::bootstrap::BootstrapMessage;
+use crate::server::moves::successor;
 
 /// What the leader remembers for its changes of the Raft configuration.
 #[derive(Debug)]
@@ -41,6 +43,7 @@ impl ServerChanges {
     /// Compares the servers in the pool with the Raft configuration. A change that has to wait for an earlier
     /// one is found again.
     pub(super) fn update(&self, leader: &mut LeaderContext<'_>) {
+        stop_replaced_servers(leader);
         let servers = leader.cx.directory.own_servers();
         for id in servers.map(|(id, _)| id).collect::<Vec<_>>() {
             let change = self.change_for(leader, id);
@@ -72,7 +75,8 @@ impl ServerChanges {
         }
         // The directory keeps a server until it has reached the one that has taken over its name.
         let namesake = leader.membership.lan().member(server.name());
-        if namesake.is_some_and(|it| ServerId::from(it.id) != id) {
+        let is_replaced = |it| successor(consensus.raft(), leader.replica.view(), it).is_some();
+        if namesake.is_some_and(|it| ServerId::from(it.id) != id || is_replaced(it)) {
             return None;
         }
         if server.tags().format < leader.replica.view().format() {
@@ -92,6 +96,13 @@ impl ServerChanges {
         }
         if !configuration.is_member(id) {
             return predecessor.is_none().then_some(Change::AddNonVoter { id, address });
+        }
+        // It gets its vote again when it has caught up.
+        if leader.moves.has_only_outdated_disk(cx.now(), id) && configuration.is_voter(id) {
+            return Some(Change::Demote(id));
+        }
+        if cx.directory.address(id) != Some(server.address()) {
+            return None;
         }
         let moved = configuration.address(id).is_some_and(|it| *it != address);
         let voter = configuration.voters.contains_key(&id);
@@ -137,6 +148,28 @@ impl ServerChanges {
         let known = leader.consensus.raft().configuration().address(id);
         if known.is_some_and(|it| *it != address) {
             leader.change_configuration(Change::AddVoter { id, address });
+        }
+    }
+}
+
+/// Tells the servers to stop that have taken their names back from their successors. Otherwise they would keep them in
+/// the pools of client agents.
+fn stop_replaced_servers(leader: &mut LeaderContext<'_>) {
+    let (raft, state) = (leader.consensus.raft(), leader.replica.view());
+    for id in raft.configuration().members() {
+        if let Some(node) = state.all().resolve_node(&NodeId::from(id).to_string())
+            && let Some(member) = leader.membership.lan().member(&node.name)
+            && member.status == Status::Alive
+            && successor(raft, state, member).is_some()
+        {
+            let call =
+                Call::Meet(Box::new(Meeting::for_replaced(member.id, &member.name, raft.term())));
+            leader.cx.call(
+                call,
+                Target::Address(member.addr),
+                Origin::Notice,
+                leader.cx.now() + SILENCE_MAX * 2,
+            );
         }
     }
 }

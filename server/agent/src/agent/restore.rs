@@ -98,7 +98,12 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
         check_membership(&raft, node_id)?;
     }
-    let files = storage.load(&["services", "checks", "checks/state"]);
+    let files = storage.load(&[
+        "services",
+        "checks",
+        "checks/state",
+        tribune_core::identity::SERVER_DIRECTORY,
+    ]);
     let (services, checks) = definitions(config)?;
     let core = tribune_core::Restored {
         store,

@@ -60,7 +60,7 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     let all = Servers { stats, all: itself.iter().chain(others).collect() };
     let mut findings = own.findings.clone();
     findings.extend(others.iter().flat_map(|it| &it.report).flat_map(|it| it.findings.clone()));
-    if !own.findings.iter().any(Finding::is_exclusion) {
+    if !own.findings.iter().any(|it| it.is_exclusion() && it.subject == own.node) {
         findings.extend(all.availability());
     }
     findings.extend(all.split());
@@ -119,26 +119,24 @@ impl Servers<'_> {
 
     /// Whether there is a leader, and enough servers to elect the next one.
     fn availability(&self) -> Vec<Finding> {
+        let best =
+            |count| self.reports().take(count).max_by_key(|it| (it.has_leader, it.voters.len()));
         // A server speaks for itself. A client agent uses any server that works.
-        let candidates =
-            self.reports().take(if self.stats.server.is_some() { 1 } else { usize::MAX });
-        let Some(report) = candidates.max_by_key(|it| (it.has_leader, it.voters.len())) else {
+        let Some(report) = best(if self.stats.server.is_some() { 1 } else { usize::MAX }) else {
             return vec![self.no_servers()];
         };
         let voters = &report.voters;
         if voters.is_empty() {
-            return vec![self.no_cluster()];
+            if report.findings.iter().any(Finding::is_halt) {
+                return vec![self.no_servers()];
+            }
+            let with_log = best(usize::MAX).filter(|it| !it.has_leader && !it.voters.is_empty());
+            let lost = with_log.and_then(|it| self.count(&it.voters).no_quorum());
+            return vec![lost.unwrap_or_else(|| self.no_cluster())];
         }
-        let describe = |address| match self.at(address) {
-            Some(it) if it.report.is_some() && it.closed != Some(*address) => None,
-            Some(it) => Some(place(&it.server)),
-            None => Some(address.to_string()),
-        };
-        let missing: Vec<_> = voters.iter().filter_map(describe).collect();
-        let (total, needed, left) =
-            (voters.len(), voters.len() / 2 + 1, voters.len() - missing.len());
+        let count = self.count(voters);
         if report.has_leader {
-            return self.reserve(voters, left.saturating_sub(needed));
+            return self.reserve(voters, count.left().saturating_sub(count.needed()));
         }
         let node = &report.node;
         if self.reports().any(|it| it.has_leader) {
@@ -146,22 +144,36 @@ impl Servers<'_> {
             let advice = "Check that the leader can connect to its port for RPC (ports.server).";
             return vec![Critical.finding("no_leader", node, problem, advice)];
         }
-        if needed <= left {
-            let problem = format!(
-                "There is no leader yet: {left} of {total} servers can be reached and elect one."
-            );
-            let advice =
-                "If this takes more than a few seconds, check the other findings and their logs.";
-            return vec![Critical.finding("no_leader", "", problem, advice)];
+        if let Some(finding) = count.no_quorum() {
+            return vec![finding];
         }
         let problem = format!(
-            "There is no leader: {left} of {total} servers can be reached, and {needed} are needed to elect \
-             one. Only stale reads work. Missing: {}.",
-            list(&missing)
+            "There is no leader yet: {} of {} servers can be reached and elect one.",
+            count.left(),
+            count.total
         );
-        let advice = "Start the missing servers, or check the network. Only if they are lost for good, \
-                      recover the cluster with raft/peers.json.";
-        vec![Critical.finding("no_quorum", "", problem, advice)]
+        let advice =
+            "If this takes more than a few seconds, check the other findings and their logs.";
+        vec![Critical.finding("no_leader", "", problem, advice)]
+    }
+
+    /// Sorts the voters at these addresses by whether they can vote.
+    fn count(&self, voters: &[SocketAddr]) -> Voters {
+        let mut count = Voters { total: voters.len(), ..Voters::default() };
+        for address in voters {
+            let Some(contact) = self.at(address) else {
+                count.missing.push(address.to_string());
+                continue;
+            };
+            let list = match &contact.report {
+                Some(_) if contact.closed == Some(*address) => &mut count.missing,
+                None => &mut count.missing,
+                Some(report) if report.voters.is_empty() => &mut count.unable,
+                Some(_) => &mut count.able,
+            };
+            list.push(place(&contact.server));
+        }
+        count
     }
 
     /// The servers that a working cluster misses. `tolerance`: how many more may fail.
@@ -232,7 +244,10 @@ impl Servers<'_> {
              value on all servers, and restart them.",
             list(&others)
         );
+        let mut findings = self.reports().flat_map(|it| &it.findings);
+        let refusal = findings.find(|it| it.kind == "server_refused" && it.subject == node);
         let advice = match expect {
+            _ if let Some(refusal) = refusal => &refusal.advice,
             _ if self.reports().any(|it| !it.voters.is_empty()) => {
                 "Wait until the leader admits it."
             }
@@ -251,16 +266,68 @@ impl Servers<'_> {
     fn split(&self) -> Option<Finding> {
         let mut clusters = BTreeMap::<_, Vec<_>>::new();
         // Gossip lists a lost server as alive for a while, also after a recovery has begun another cluster.
-        let reached = self.all.iter().filter(|it| it.report.is_some()).map(|it| &it.server);
+        let takes_part = |it: &Report| !it.voters.is_empty();
+        let reached = self.all.iter().filter(|it| it.report.as_ref().is_some_and(takes_part));
+        let reached = reached.map(|it| &it.server);
         for server in reached.filter(|it| it.is_alive && it.cluster.is_some()) {
             clusters.entry(server.cluster).or_default().push(&server.name);
         }
         let groups: Vec<_> = clusters.values().map(|it| format!("({})", list(it))).collect();
-        let problem = format!(
-            "The servers form separate clusters with different data: {}. Client agents use any of them.",
-            list(&groups)
-        );
+        let problem =
+            format!("The servers form separate clusters with different data: {}.", list(&groups));
         (1 < groups.len()).then(|| Critical.finding("split_cluster", "", problem, SPLIT_ADVICE))
+    }
+}
+
+/// The voters of a Raft configuration, each by its name and address.
+#[derive(Default)]
+struct Voters {
+    total: usize,
+    able: Vec<String>,
+    /// Those that do not answer.
+    missing: Vec<String>,
+    /// Those that answer, but have no log or have halted.
+    unable: Vec<String>,
+}
+
+impl Voters {
+    const fn left(&self) -> usize {
+        self.able.len()
+    }
+
+    const fn needed(&self) -> usize {
+        self.total / 2 + 1
+    }
+
+    /// That too few of them can vote.
+    fn no_quorum(&self) -> Option<Finding> {
+        let (left, total, needed) = (self.left(), self.total, self.needed());
+        if needed <= left {
+            return None;
+        }
+        let verb = if self.unable.is_empty() { "be reached" } else { "vote" };
+        let mut problem = format!(
+            "There is no leader: {left} of {total} servers can {verb}, and {needed} are needed to elect one. \
+             Only stale reads work."
+        );
+        if !self.missing.is_empty() {
+            problem += &format!(" Missing: {}.", list(&self.missing));
+        }
+        if !self.unable.is_empty() {
+            problem +=
+                &format!(" These have lost their logs, or have halted: {}.", list(&self.unable));
+        }
+        if needed <= left + self.missing.len() {
+            let advice = "Start the missing servers, or check the network. Only if they are lost for good, \
+                          recover the cluster with raft/peers.json.";
+            return Some(Critical.finding("no_quorum", "", problem, advice));
+        }
+        let advice = format!(
+            "Waiting does not help. Empty no further data directory: the last copy of the data may be on {}. \
+             Recover the cluster from there with raft/peers.json.",
+            list(&[&self.able[..], &self.missing].concat())
+        );
+        Some(Critical.finding("no_quorum", "", problem, &advice))
     }
 }
 
@@ -315,14 +382,15 @@ fn members(stats: &Stats) -> Vec<Finding> {
     for name in &stats.failed_datacenters {
         let problem =
             format!("No server of the datacenter {name} answers, so requests for it fail.");
-        let advice = "Check its servers, and that ports.serf_wan is open between the datacenters.";
+        let advice = "Check its servers, and that ports.serf_wan is open between the datacenters. If it no longer \
+                      exists, remove each of its servers with `tribune force-leave -wan -prune NAME.DATACENTER`.";
         findings.push(Warning.finding("datacenter_down", name, problem, advice));
     }
     findings
 }
 
 /// What to do about two clusters in one datacenter. Either may have the last copy of the data.
-pub const SPLIT_ADVICE: &str = "Delete nothing yet: the older cluster may have the last copy of your data. Back up \
+pub const SPLIT_ADVICE: &str = "Delete nothing yet: either cluster may have the last copy of your data. Back up \
     both first, with `tribune snapshot save -stale` and a copy of each data directory. Then choose the one to keep, as \
     \"Two clusters\" in the manual describes.";
 

@@ -1,6 +1,7 @@
 //! What has happened to an agent in the last minutes.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 
 use tribune_base::time::{Duration, Instant};
 
@@ -24,6 +25,8 @@ pub struct Journal {
     pub(super) exclusion: Option<Exclusion>,
     /// Whether this server may lack entries that it has acknowledged.
     pub(super) is_log_incomplete: bool,
+    /// When the agent at each address has last shown a certificate of an unknown authority.
+    pub(super) foreign_authorities: BTreeMap<SocketAddr, Instant>,
 }
 
 /// Why the other agents refuse an agent.
@@ -69,6 +72,12 @@ impl Journal {
     /// Stores whether the other agents refuse this one.
     pub const fn set_exclusion(&mut self, exclusion: Option<Exclusion>) {
         self.exclusion = exclusion;
+    }
+
+    /// The agent at `address` has shown a certificate of an unknown authority.
+    pub fn on_foreign_authority(&mut self, now: Instant, address: SocketAddr) {
+        self.foreign_authorities.retain(|_, at| now.since(*at) <= WINDOW);
+        self.foreign_authorities.insert(address, now);
     }
 
     /// A scheduled backup has ended, with this error if it failed.

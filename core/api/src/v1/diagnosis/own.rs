@@ -1,6 +1,7 @@
 //! The problems that an agent finds without asking others.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::quota;
@@ -34,7 +35,13 @@ impl Journal {
                 findings.extend(bridge::abandoned_clusters(&server.state));
             }
         }
-        findings.extend(self.refused(now, node));
+        let has_leader = server.is_some_and(|it| it.leads || !it.leader_addr.is_empty());
+        let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
+        let mut voters: Vec<_> = voters.filter_map(|it| it.server.address.parse().ok()).collect();
+        match self.outdated_key(now, stats, &voters).filter(|_| !has_leader) {
+            Some(finding) => findings.push(finding),
+            None => findings.extend(self.refused(now, node)),
+        }
         findings.extend(self.packets(node, process));
         findings.extend(gossip_key(node, &recent));
         findings.extend(certificates(stats, process));
@@ -42,15 +49,37 @@ impl Journal {
         findings.extend(memory(node, &recent, process));
         findings.extend(stats.engine_error.as_ref().map(|it| engine_unreachable(node, it)));
         findings.extend(views(stats));
-        let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
+        if findings.iter().any(|it| it.is_halt() && it.subject == node) {
+            voters.clear();
+        }
         Report {
             node: node.to_owned(),
             time: process.time,
-            has_leader: server.is_some_and(|it| it.leads || !it.leader_addr.is_empty()),
-            voters: voters.filter_map(|it| it.server.address.parse().ok()).collect(),
+            has_leader,
+            voters,
             flush: flushes.median().or_else(|| process.total.times(Timer::RaftPersist).median()),
             findings,
         }
+    }
+
+    /// That most voters have certificates of another cluster key than this server.
+    fn outdated_key(&self, now: Instant, stats: &Stats, voters: &[SocketAddr]) -> Option<Finding> {
+        let node = &*stats.node;
+        let has_key =
+            stats.lan_members.certificates.iter().any(|it| *it.node == *node && it.is_renewed);
+        let is_foreign = |voter: &&SocketAddr| {
+            self.foreign_authorities.get(voter).is_some_and(|at| now.since(*at) <= MEMORY / 10)
+        };
+        if !has_key || voters.iter().filter(is_foreign).count() * 2 <= voters.len() {
+            return None;
+        }
+        let problem = format!(
+            "Most servers have another cluster key than {node}, and refuse it. That happens to a disk from \
+             before `tribune cluster-key rotate`."
+        );
+        let advice = "If the other servers have a leader, copy cluster.key from the data directory of one of them, \
+                      and restart this one.";
+        Some(Critical.finding("cluster_key", node, problem, advice))
     }
 
     fn incomplete_log(&self, node: &str) -> Option<Finding> {

@@ -117,6 +117,19 @@ fn stopped_servers_are_named_before_and_after_the_loss_of_the_quorum() {
 }
 
 #[test]
+fn servers_without_a_log_do_not_count_for_a_quorum() {
+    let mut world = World::new();
+    world.server().leads = false;
+    for report in world.reports() {
+        report.has_leader = false;
+        report.voters.clear();
+    }
+    let text = world.finds(&["no_quorum"]);
+    assert!(text.contains("1 of 3 servers can vote"), "{text}");
+    assert!(text.contains("the last copy of the data may be on n1"), "{text}");
+}
+
+#[test]
 fn a_lost_server_from_before_a_recovery_is_no_second_cluster() {
     let mut world = World::new();
     world.others[1].report = None;

@@ -1,0 +1,95 @@
+//! Access without HTTP, for simulators and tests.
+
+use tribune_base::id::ServerId;
+use tribune_base::time::Instant;
+use tribune_gossip::Member;
+use tribune_local::LocalServices;
+use tribune_raft as raft;
+use tribune_state::Store;
+
+use super::Agent;
+use crate::pending::RequestId;
+use crate::server::Server;
+
+impl Agent {
+    fn server(&self) -> &Server {
+        self.server.as_ref().expect("the agent is a client agent")
+    }
+
+    /// The Raft state of this server.
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn raft(&self) -> &raft::Node {
+        self.server().raft()
+    }
+
+    /// The replicated state, as far as this server has applied it.
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn store(&self) -> &Store {
+        self.server().store()
+    }
+
+    /// Proposes a change of the Raft configuration.
+    ///
+    /// # Errors
+    ///
+    /// As [`raft::Node::propose_configuration`].
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn change_configuration(
+        &mut self,
+        now: Instant,
+        change: raft::Change,
+    ) -> Result<(), raft::ChangeError> {
+        self.cx.advance(now);
+        let server = self.server.as_mut().expect("the agent is a client agent");
+        server.consensus_mut().change(&mut self.cx, change).map(drop)
+    }
+
+    /// Transfers the leadership to `to`, or to the voter with the most complete log.
+    ///
+    /// # Errors
+    ///
+    /// As [`raft::Node::transfer`].
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn transfer(
+        &mut self,
+        now: Instant,
+        to: Option<ServerId>,
+    ) -> Result<(), raft::TransferError> {
+        self.cx.advance(now);
+        let server = self.server.as_mut().expect("the agent is a client agent");
+        server.consensus_mut().update(&mut self.cx, |raft, now| raft.transfer(now, to))
+    }
+
+    /// The services and checks that are registered with this agent.
+    pub const fn local(&self) -> &LocalServices {
+        self.local.services()
+    }
+
+    /// The members of the LAN pool.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.membership.lan().members()
+    }
+
+    /// Whether a request is a blocking query that waits for a change of the data, and not for a leader or a
+    /// quorum.
+    pub fn is_parked(&self, id: RequestId) -> bool {
+        self.cx.pending.is_parked(id)
+    }
+
+    /// The number of requests without a reply.
+    pub fn waiting(&self) -> usize {
+        self.cx.pending.len()
+    }
+}

@@ -1,0 +1,278 @@
+//! The servers compare a hash of their states, which shows a difference of any cause.
+//!
+//! ```text
+//!   leader ── Compare(index) ──> each server      hash your state when you have applied this entry
+//!   server ── Compared ──> leader                 the hash
+//!   leader ── Compare(verdict) ──> a server       most voters have another hash: halt
+//! ```
+//!
+//! The leader names the end of its log. No server has applied more, and the call travels with the entries, so it arrives
+//! in time. The log needs no entry for this, and a server of an earlier release only refuses the call.
+//!
+//! The hash covers what a backup has, in its format, which is the same in all releases. Without a majority for one
+//! hash, no server halts, and the leader reports the difference.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+use tribune_api::diagnosis::{Finding, Severity, list};
+use tribune_base::bug;
+use tribune_base::id::{ClusterId, Index, ServerId, Term};
+use tribune_base::time::{Duration, Instant};
+use tribune_state::Snapshot;
+
+use super::consensus::Consensus;
+use super::halt::Reason;
+use super::replica::Replica;
+use crate::cx::Cx;
+use crate::output::Output;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, IncomingId, Reply, RpcError};
+
+/// A leader's question for the hash of a state, or its verdict on the answer.
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct Comparison {
+    #[n(0)]
+    cluster: ClusterId,
+    #[n(1)]
+    term: Term,
+    /// Another server may have got its address.
+    #[n(2)]
+    to: ServerId,
+    #[n(3)]
+    index: Index,
+    /// The server that has given this answer has to halt.
+    #[n(4)]
+    refuted: Option<Compared>,
+}
+
+/// The answer of a server.
+#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct Compared {
+    /// The last entry that it had applied.
+    #[n(0)]
+    applied: Index,
+    /// `None`: the question has come too late.
+    #[n(1)]
+    hash: Option<u64>,
+}
+
+/// A state that the shell hashes on another thread.
+#[derive(Debug)]
+pub struct HashJob {
+    index: Index,
+    state: Snapshot,
+}
+
+/// The result of a [`HashJob`].
+#[derive(Debug)]
+pub struct StateHash(Compared);
+
+impl HashJob {
+    /// O(size).
+    pub fn run(self) -> StateHash {
+        StateHash(Compared { applied: self.index, hash: Some(self.state.to_backup().digest()) })
+    }
+}
+
+/// This server's part in the comparisons.
+#[derive(Debug, Default)]
+pub(super) struct Comparisons {
+    /// The entry after which the state is to be hashed, and the leader's call unless this server leads.
+    question: Option<(Index, Option<IncomingId>)>,
+    job: Option<HashJob>,
+    /// The last answer to a leader.
+    answer: Option<Compared>,
+    /// The current comparison of this leader.
+    round: Option<Round>,
+}
+
+#[derive(Debug)]
+struct Round {
+    term: Term,
+    index: Index,
+    /// When the next one begins.
+    ends_at: Instant,
+    hashes: BTreeMap<ServerId, u64>,
+    /// The servers by their hashes, if the last comparison has found no majority for one.
+    groups: Vec<Vec<ServerId>>,
+}
+
+impl Comparisons {
+    /// Begins a comparison, if this server leads and it is time.
+    pub(super) fn check(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
+        let (now, raft) = (cx.now(), consensus.raft());
+        let (term, index) = (raft.term(), raft.last().index);
+        self.round.take_if(|it| it.term != term || !consensus.leads());
+        if !consensus.leads() || raft.configuration().members().nth(1).is_none() || bug!(I17) {
+            return;
+        }
+        let (hashes, groups) = (BTreeMap::new(), Vec::new());
+        let round = self.round.get_or_insert_with(|| Round {
+            term,
+            index,
+            ends_at: now + FIRST_PAUSE,
+            hashes,
+            groups,
+        });
+        if now < round.ends_at {
+            return;
+        }
+        round.hashes.clear();
+        (round.index, round.ends_at) = (index, now + interval(replica.view()));
+        for id in raft.configuration().members().filter(|it| *it != raft.id()) {
+            let call = comparison(consensus, id, index, None);
+            cx.call(call, Target::Server(id), Origin::Comparison(id, index), round.ends_at);
+        }
+        self.ask(cx, replica, index, None);
+    }
+
+    /// Executes a [`Call::Compare`]. Returns why this server has to halt.
+    pub(super) fn on_call(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        id: IncomingId,
+        call: &Comparison,
+    ) -> Option<Reason> {
+        let raft = consensus.raft();
+        let is_from_leader = (Some(call.cluster), call.term) == (consensus.cluster(), raft.term());
+        if !is_from_leader || call.to != raft.id() || consensus.other_leader().is_none() {
+            cx.push(Output::Respond { to: id, result: Err(RpcError::NoLeader) });
+            return None;
+        }
+        let Some(refuted) = call.refuted else {
+            self.ask(cx, replica, call.index, Some(id));
+            return None;
+        };
+        cx.push(Output::Respond { to: id, result: Ok(Reply::Compared(refuted)) });
+        let reason = if refuted.hash.is_some() { Reason::State } else { Reason::Log };
+        (self.answer == Some(refuted)).then_some(reason)
+    }
+
+    fn ask(&mut self, cx: &mut Cx, replica: &Replica, index: Index, call: Option<IncomingId>) {
+        let late = Compared { applied: replica.applied(), hash: None };
+        self.answer(cx, late);
+        self.question = Some((index, call));
+        if index < replica.applied() {
+            self.answer(cx, late);
+        }
+        self.on_applied(replica);
+    }
+
+    /// Answers the open question, if there is one.
+    fn answer(&mut self, cx: &mut Cx, answer: Compared) {
+        if let Some((_, Some(to))) = self.question.take() {
+            self.answer = Some(answer);
+            cx.push(Output::Respond { to, result: Ok(Reply::Compared(answer)) });
+        }
+    }
+
+    /// One more entry was applied.
+    pub(super) fn on_applied(&mut self, replica: &Replica) {
+        if self.question.is_some_and(|it| it.0 == replica.applied()) {
+            self.job =
+                Some(HashJob { index: replica.applied(), state: replica.store().snapshot() });
+        }
+    }
+
+    pub(super) const fn poll_job(&mut self) -> Option<HashJob> {
+        self.job.take()
+    }
+
+    /// The own state is hashed. Returns why this server has to halt.
+    pub(super) fn on_hashed(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        StateHash(own): StateHash,
+    ) -> Option<Reason> {
+        let (index, call) = self.question.filter(|it| it.0 == own.applied)?;
+        self.answer(cx, own);
+        if call.is_some() {
+            return None;
+        }
+        self.on_answer(cx, consensus, consensus.raft().id(), index, own)
+    }
+
+    /// A server has answered the question of this leader about `index`. Returns why the leader has to halt.
+    pub(super) fn on_answer(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        from: ServerId,
+        index: Index,
+        answer: Compared,
+    ) -> Option<Reason> {
+        let raft = consensus.raft();
+        let is_current =
+            |it: &&mut Round| (it.term, it.index) == (raft.term(), index) && consensus.leads();
+        let round = self.round.as_mut().filter(is_current)?;
+        // Only another leader of the same term can have committed more than this log has.
+        if raft.last().index < answer.applied {
+            refute(cx, consensus, from, answer);
+        }
+        round.hashes.insert(from, answer.hash?);
+        let mut groups = BTreeMap::<u64, Vec<ServerId>>::new();
+        for (id, hash) in &round.hashes {
+            groups.entry(*hash).or_default().push(*id);
+        }
+        let is_quorum = |group: &[ServerId]| raft.configuration().agreed(|id| group.contains(&id));
+        let Some((&agreed, _)) = groups.iter().find(|it| is_quorum(it.1)) else {
+            if 1 < groups.len() {
+                round.groups = groups.into_values().collect();
+            }
+            return None;
+        };
+        round.groups.clear();
+        for (&id, &hash) in round.hashes.iter().filter(|it| *it.1 != agreed && *it.0 != raft.id()) {
+            refute(cx, consensus, id, Compared { applied: index, hash: Some(hash) });
+        }
+        round.hashes.get(&raft.id()).filter(|it| **it != agreed).map(|_| Reason::State)
+    }
+
+    /// That the servers differ, and that no majority says which of them is right.
+    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        let round = self.round.as_ref().filter(|it| !it.groups.is_empty())?;
+        let name = |id: &ServerId| match cx.directory.get(*id) {
+            _ if *id == cx.config().id.into() => cx.config().name.clone(),
+            known => known.map_or_else(|| id.to_string(), |it| it.name().to_owned()),
+        };
+        let group =
+            |ids: &Vec<ServerId>| format!("({})", list(&ids.iter().map(name).collect::<Vec<_>>()));
+        let problem = format!(
+            "These servers have different states after the same entries, and no majority agrees: {}.",
+            list(&round.groups.iter().map(group).collect::<Vec<_>>())
+        );
+        let advice = "Start the missing servers, so that a majority decides. Otherwise compare the output of `tribune \
+                      snapshot save -stale` at each, and replace those with wrong data by empty ones, one at a time.";
+        Some(Severity::Critical.finding("states_differ", "", problem, advice))
+    }
+}
+
+fn comparison(
+    consensus: &Consensus,
+    to: ServerId,
+    index: Index,
+    refuted: Option<Compared>,
+) -> Call {
+    let (cluster, term) = (consensus.cluster().unwrap_or_default(), consensus.raft().term());
+    Call::Compare(Box::new(Comparison { cluster, term, to, index, refuted }))
+}
+
+/// Tells a server that its answer is wrong. If that is lost, the next comparison repeats it.
+fn refute(cx: &mut Cx, consensus: &Consensus, to: ServerId, answer: Compared) {
+    let call = comparison(consensus, to, answer.applied, Some(answer));
+    cx.call(call, Target::Server(to), Origin::Notice, cx.now() + INTERVAL_MIN);
+}
+
+/// The time between two comparisons, of which hashing takes less than a hundredth.
+fn interval(state: &Snapshot) -> Duration {
+    INTERVAL_MIN + Duration::from_secs((state.size() >> 20) as u64)
+}
+
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// A new leader first answers the requests that have waited for it.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);

@@ -1,0 +1,233 @@
+//! A server whose data is not that of its cluster *halts*: it keeps its data, and does not vote, lead or answer.
+//!
+//! The reason is in a file, so that a restart changes nothing. Two more files have what Raft needs to find a
+//! contradiction, and would forget: a committed entry, and the compacted terms. They are at most a second behind.
+//!
+//! An older disk does not set the clock back. So the wall time in milliseconds is a term that no lost history has used.
+
+use std::fmt;
+use std::str::FromStr;
+
+use tribune_api::diagnosis::{Finding, Severity};
+use tribune_base::bug;
+use tribune_base::id::{ClusterId, Index, LogId, Term};
+use tribune_raft as raft;
+
+use super::consensus::Consensus;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::identity::files::{Damaged, Files, parse, text, words};
+use crate::local::LocalSync;
+use crate::rpc::directory::KnownServer;
+
+/// Whether this server has halted, and what its files say.
+#[derive(Debug)]
+pub(super) struct Halt {
+    halted: Option<Halted>,
+    committed: Option<LogId>,
+    compacted_terms: Vec<LogId>,
+}
+
+/// Why a server halts.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Reason {
+    /// The log of a leader contradicts its committed entries.
+    Log,
+    /// Most servers have another state.
+    State,
+    /// A recovery has left it out.
+    Superseded,
+}
+
+/// The reason holds while the server has this cluster id. So a recovery ends it.
+#[derive(Clone, Copy, Debug)]
+struct Halted(Reason, ClusterId);
+
+/// The id of an entry as a line.
+struct Line(LogId);
+
+impl Halt {
+    pub(super) fn new(
+        cx: &mut Cx,
+        files: &Files,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) -> Self {
+        let committed = files.value(cx, COMMITTED).map(|Line(id)| id);
+        let compacted_terms: Vec<_> =
+            files.list(cx, TERMS).into_iter().map(|Line(id)| id).collect();
+        let now = Term(cx.wall().0);
+        consensus.update(cx, |raft, _| {
+            if has_peers(raft) {
+                raft.assume_unused(now);
+            }
+            raft.assume_committed(committed.unwrap_or_default());
+            raft.assume_compacted_terms(compacted_terms.clone());
+        });
+        let mut this = Self { halted: None, committed, compacted_terms };
+        if let Some(halted @ Halted(_, cluster)) = files.value(cx, HALTED) {
+            if Some(cluster) == consensus.cluster() && !consensus.raft().is_recovering() {
+                this.begin(cx, consensus, halted);
+            } else {
+                local.save(cx.now(), vec![(HALTED, None)]);
+            }
+        }
+        this
+    }
+
+    /// Halts this server, unless it has.
+    pub(super) fn halt(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+        reason: Reason,
+    ) {
+        if let (None, Some(cluster)) = (self.halted, consensus.cluster()) {
+            self.begin(cx, consensus, Halted(reason, cluster));
+            local.save(cx.now(), vec![(HALTED, text(self.halted))]);
+        }
+    }
+
+    fn begin(&mut self, cx: &mut Cx, consensus: &mut Consensus, halted: Halted) {
+        self.halted = Some(halted);
+        consensus.update(cx, |raft, now| raft.halt(now));
+        cx.event(Event::Found(Box::new(halted.0.finding(&cx.config().name))));
+    }
+
+    /// Follows Raft after a message: it may have found a contradiction, or a leader may have admitted this server.
+    pub(super) fn on_message(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) {
+        match self.halted {
+            None if consensus.raft().divergence().is_some() => {
+                self.halt(cx, consensus, local, Reason::Log);
+            }
+            Some(Halted(Reason::Superseded, cluster)) if Some(cluster) != consensus.cluster() => {
+                self.halted = None;
+                consensus.update(cx, |raft, now| raft.resume(now));
+                local.save(cx.now(), vec![(HALTED, None)]);
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    /// Halts this server if it knows one of a later generation.
+    pub(super) fn compare_generations(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) {
+        let Some(own) = consensus.recoveries() else { return };
+        let is_later = |server: &KnownServer| {
+            server.tags().origin == cx.origin && server.tags().recoveries.is_some_and(|it| own < it)
+        };
+        if cx.directory.own_servers().any(|it| is_later(it.1)) && !bug!(I14) {
+            self.halt(cx, consensus, local, Reason::Superseded);
+        }
+    }
+
+    /// Writes the ids that have changed.
+    pub(super) fn save_ids(&mut self, cx: &Cx, consensus: &Consensus, local: &mut LocalSync) {
+        let raft = consensus.raft();
+        if !has_peers(raft) || consensus.is_disk_full() {
+            return;
+        }
+        let mut files = Vec::new();
+        if let Some(id) = raft.committed_in_term().filter(|it| Some(*it) != self.committed) {
+            self.committed = Some(id);
+            files.push((COMMITTED, text([Line(id)])));
+        }
+        if self.compacted_terms != raft.compacted_terms() {
+            self.compacted_terms = raft.compacted_terms().to_vec();
+            files.push((TERMS, text(self.compacted_terms.iter().copied().map(Line))));
+        }
+        if !files.is_empty() {
+            local.save(cx.now(), files);
+        }
+    }
+
+    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
+        self.halted.map(|it| it.0.finding(&cx.config().name))
+    }
+}
+
+/// A single server has no other log that could contradict its own.
+fn has_peers(raft: &raft::Node) -> bool {
+    raft.configuration().members().nth(1).is_some()
+}
+
+impl Reason {
+    const NAMES: [(Self, &str); 3] = [
+        (Self::Log, "log-differs"),
+        (Self::State, "state-differs"),
+        (Self::Superseded, "superseded"),
+    ];
+
+    fn finding(self, node: &str) -> Finding {
+        let (kind, cause, advice) = match self {
+            Self::Log => (
+                "server_diverged",
+                "it has committed entries that the leader lacks. Most servers have lost data, and it may have the \
+                 last copy of acknowledged writes",
+                "Copy its data directory first. To keep its data, recover from it with raft/peers.json, and replace \
+                 the other servers. To keep theirs, start it with an empty data directory.",
+            ),
+            Self::State => (
+                "server_diverged",
+                "most servers have another state after the same entries",
+                "Stop it, move its data directory aside, and start it with an empty one. If other servers have gone \
+                 back to older disks, keep that directory: it may have lost writes. Otherwise check its memory and \
+                 its disk.",
+            ),
+            Self::Superseded => (
+                "server_superseded",
+                "a recovery has continued the cluster without it",
+                "Stop it, and move its data directory aside: it may have writes that the recovery has lost. With an \
+                 empty one, it joins as a new server.",
+            ),
+        };
+        let problem = format!("{node} does not vote or answer, because {cause}.");
+        Severity::Critical.finding(kind, node, problem, advice)
+    }
+}
+
+impl fmt::Display for Halted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (_, name) = Reason::NAMES.iter().find(|it| it.0 == self.0).ok_or(fmt::Error)?;
+        write!(f, "{name} {}", self.1)
+    }
+}
+
+impl FromStr for Halted {
+    type Err = Damaged;
+
+    fn from_str(line: &str) -> Result<Self, Damaged> {
+        let [name, cluster] = words(line)?;
+        let (reason, _) = Reason::NAMES.iter().find(|it| it.1 == name).ok_or(Damaged)?;
+        Ok(Self(*reason, parse(cluster)?))
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.0.term.0, self.0.index.0)
+    }
+}
+
+impl FromStr for Line {
+    type Err = Damaged;
+
+    fn from_str(line: &str) -> Result<Self, Damaged> {
+        let [term, index] = words(line)?;
+        Ok(Self(LogId::new(Term(parse(term)?), Index(parse(index)?))))
+    }
+}
+
+const HALTED: &str = "raft/status/halted";
+const COMMITTED: &str = "raft/status/committed";
+const TERMS: &str = "raft/status/compacted-terms";

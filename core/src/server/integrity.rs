@@ -1,0 +1,81 @@
+//! Whether this server is still what its cluster takes it for: its disk, its state and its generation.
+
+use tribune_base::id::{Index, ServerId};
+use tribune_base::time::Instant;
+
+use super::Server;
+use super::comparison::{Comparison, HashJob, StateHash};
+use super::halt::Reason;
+use crate::cx::Cx;
+use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
+use crate::local::LocalSync;
+use crate::rpc::{IncomingId, Reply, RpcError};
+
+impl Server {
+    /// The incarnation of this process. `at_start`: without the entries that it has got since.
+    pub(crate) fn incarnation(&self, cx: &Cx, at_start: bool) -> Incarnation {
+        if at_start {
+            return Incarnation::Server { last: self.first_last, is_configured: false };
+        }
+        Incarnation::Server {
+            last: self.raft().last(),
+            is_configured: is_configured(cx, self.raft()),
+        }
+    }
+
+    pub(crate) fn lineage(&self, cx: &Cx, local: &LocalSync) -> Lineage {
+        self.own_moves.lineage(cx, self.raft(), local)
+    }
+
+    /// Whether this server has no leader, and its periodic check is due.
+    pub(crate) fn looks_for_leader(&self, now: Instant) -> bool {
+        self.discovery.is_due(now) && self.raft().leader().is_none() && !self.raft().is_halted()
+    }
+
+    /// A part of the periodic check.
+    pub(super) fn check_integrity(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        self.own_moves.follow_log(cx, self.consensus.raft(), local);
+        self.halt.save_ids(cx, &self.consensus, local);
+        self.comparisons.check(cx, &self.consensus, &self.replica);
+    }
+
+    pub(super) fn on_comparison(
+        &mut self,
+        cx: &mut Cx,
+        local: &mut LocalSync,
+        id: IncomingId,
+        call: &Comparison,
+    ) {
+        let reason = self.comparisons.on_call(cx, &self.consensus, &self.replica, id, call);
+        self.halt_for(cx, local, reason);
+    }
+
+    pub(super) fn on_compared(
+        &mut self,
+        cx: &mut Cx,
+        local: &mut LocalSync,
+        from: ServerId,
+        index: Index,
+        result: Result<Reply, RpcError>,
+    ) {
+        if let Ok(Reply::Compared(answer)) = result {
+            let reason = self.comparisons.on_answer(cx, &self.consensus, from, index, answer);
+            self.halt_for(cx, local, reason);
+        }
+    }
+
+    pub(crate) const fn poll_hash_job(&mut self) -> Option<HashJob> {
+        self.comparisons.poll_job()
+    }
+
+    pub(crate) fn on_hashed(&mut self, cx: &mut Cx, local: &mut LocalSync, hash: StateHash) {
+        let reason = self.comparisons.on_hashed(cx, &self.consensus, hash);
+        self.halt_for(cx, local, reason);
+    }
+
+    fn halt_for(&mut self, cx: &mut Cx, local: &mut LocalSync, reason: Option<Reason>) {
+        if let Some(reason) = reason {
+            self.halt.halt(cx, &mut self.consensus, local, reason);
+        }
+    }
+}

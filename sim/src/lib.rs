@@ -7,8 +7,8 @@
 //! * [`turmoil`] is level B. It runs the production driver, HTTP server and log format under turmoil,
 //!   crashes and restarts them on simulated disks, and observes them through real HTTP clients.
 //!
-//! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members, and [`containers`]
-//! the registration of containers.
+//! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members, [`containers`]
+//! the registration of containers, and [`accidents`] sequences of operators' accidents, in which data is lost.
 //!
 //! # Where to start reading
 //!
@@ -22,6 +22,7 @@ compile_error!(
     "turmoil can seed tokio's generator only under `--cfg tokio_unstable`: see .cargo/config.toml"
 );
 
+pub mod accidents;
 pub mod bugs;
 pub mod chart;
 pub mod choice;

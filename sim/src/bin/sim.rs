@@ -5,6 +5,7 @@
 //! * `sim swarm --seeds 1000` runs many seeds and reports violations.
 //! * `sim shrink --seed 17` reduces a failing plan, and `sim replay FILE` runs the result.
 //! * `sim access --seeds 1000` is `sim swarm --mode tokens`.
+//! * `sim accidents --seeds 1000` runs pairs of operators' accidents.
 //! * `sim meta` runs seeds in two processes each and compares them.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
@@ -17,6 +18,7 @@ use std::time::Instant;
 use clap::{Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use tribune_base::time::Duration;
+use tribune_sim::accidents;
 use tribune_sim::bugs;
 use tribune_sim::chart;
 use tribune_sim::plan::{Mode, Plan};
@@ -83,6 +85,18 @@ enum Task {
     },
     /// Run seeds with access control: `swarm` or `run` with `--mode tokens`.
     Access(AccessArguments),
+    /// Run seeds with pairs of operators' accidents.
+    Accidents {
+        /// Run only this seed, and print its events.
+        #[arg(long, conflicts_with_all = ["seeds", "first"])]
+        seed: Option<u64>,
+        /// The number of seeds.
+        #[arg(long, default_value_t = 1_000)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 0)]
+        first: u64,
+    },
     /// Reduce the plan of a failing seed, as long as it breaks the same invariant.
     Shrink {
         /// The seed.
@@ -310,9 +324,39 @@ fn execute(task: Task) -> Verdict {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
         Task::Access(arguments) => access(&arguments),
+        Task::Accidents { seed, seeds, first } => Ok(run_accidents(seed, first, seeds)),
         Task::Meta { seeds, print } => meta(seeds, print),
         Task::Gossip(arguments) => gossip(&arguments),
     }
+}
+
+fn run_accidents(seed: Option<u64>, first: u64, seeds: u64) -> bool {
+    let outcomes = match seed {
+        Some(seed) => vec![(seed, accidents::run(seed, true))],
+        None => accidents::swarm(first..first.saturating_add(seeds)),
+    };
+    let (mut failures, mut acknowledged, mut halts) = (0, 0, 0);
+    for (seed, outcome) in &outcomes {
+        for line in &outcome.lines {
+            println!("{line}");
+        }
+        if let Some(it) = &outcome.violation {
+            println!(
+                "seed {seed} {:?}: {} at {}: {}",
+                accidents::plan(*seed),
+                it.id,
+                it.at,
+                it.text
+            );
+            failures += 1;
+        }
+        (acknowledged, halts) = (acknowledged + outcome.acknowledged, halts + outcome.halts);
+    }
+    println!(
+        "{} seeds, {failures} failed, {acknowledged} acknowledged writes, {halts} halts",
+        outcomes.len()
+    );
+    failures == 0
 }
 
 fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> Verdict {

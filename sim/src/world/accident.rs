@@ -201,6 +201,10 @@ impl World {
                 .checks
                 .require(false, ("ID-1", "agents that stop"), || format!("{name}: {text}"));
         }
+        if let Output::Event(tribune_core::Event::Found(finding)) = output {
+            let is_true = finding.kind != "server_diverged";
+            self.access.checks.require(is_true, ("ID-7", "findings"), || finding.problem.clone());
+        }
         let Output::Event(tribune_core::Event::Member {
             change: Change::Join | Change::Update,
             ..

@@ -15,7 +15,7 @@ use tribune_state::Store;
 use crate::time::SimTime;
 
 /// The disk of one host.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     hard_state: HardState,
     /// The durable entries. Invariant: contiguous.
@@ -138,6 +138,19 @@ impl Disk {
         let mut wiped = std::mem::take(&mut self.wiped);
         wiped.extend(self.entries.iter().map(|it| it.id).chain(self.lost.drain(..)));
         *self = Self { wiped, flushes: self.flushes, ..Self::default() };
+    }
+
+    /// Overwrites some bytes in all entries and snapshots, as faulty memory would have before their checksums.
+    pub(crate) fn overwrite(&mut self, old: &[u8], new: &[u8]) {
+        let commands = self.entries.iter_mut().filter_map(|it| match &mut it.payload {
+            Payload::Command(bytes) => Some(bytes),
+            Payload::Configuration(_) | Payload::Empty => None,
+        });
+        for bytes in commands.chain(self.snapshots.iter_mut().map(|it| &mut it.bytes)) {
+            if let Some(at) = bytes.windows(old.len()).position(|it| it == old) {
+                *bytes = [&bytes[..at], new, &bytes[at + old.len()..]].concat().into();
+            }
+        }
     }
 
     /// An agent starts, and confirms the last flush.

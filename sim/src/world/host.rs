@@ -454,8 +454,12 @@ impl World {
     /// Executes the outputs of a step. `before` is `None` for a client agent.
     fn finish_step(&mut self, n: usize, before: Option<Before>, had_timeout: bool) {
         let (host, mut outputs) = (&mut self.hosts[n], take(&mut self.outputs));
-        let (agent, _) = host.stepping();
+        let (agent, now) = host.stepping();
         outputs.extend(std::iter::from_fn(|| agent.poll_output()));
+        while let Some(job) = agent.poll_hash_job() {
+            agent.on_hashed(now, job.run());
+            outputs.extend(std::iter::from_fn(|| agent.poll_output()));
+        }
         // Publish the view before any reply, so that a client sees its own write in its next read.
         let version = agent.version();
         let has_new_views = host.shell.version.local_views != version.local_views;

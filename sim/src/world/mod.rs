@@ -348,7 +348,7 @@ thread_local! {
 }
 
 /// Calls `act`. If it panics, returns the location and the message of the panic without printing them.
-fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
+pub(crate) fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = panic::take_hook();

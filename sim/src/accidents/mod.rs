@@ -1,0 +1,118 @@
+//! Operators' accidents in pairs, among crashes and partitions.
+//!
+//! The oracles of [`world`](crate::world) rely on one history that never loses a committed entry, and on one process for
+//! each node. So that simulation switches a copy off before its original is silent, and leaves out each recovery that
+//! would lose a write. Here any number of processes and clusters run on one network, and only what users see is checked:
+//! the acknowledged writes, who answers, and the findings. `sim/README.md` has the invariants ID-7 to ID-12.
+//!
+//! | module | part |
+//! | --- | --- |
+//! | `machine` | a machine, its configuration and its disk |
+//! | `network` | the shell of all agents, and the traffic between them |
+//! | `operator` | faults, writes, and the steps of the manual |
+//! | `scenarios` | each accident, with its invariants |
+
+mod machine;
+mod network;
+mod operator;
+mod scenarios;
+
+use std::ops::Range;
+use std::thread;
+
+use tribune_base::rng::Rng;
+
+use self::operator::Datacenter;
+use crate::oracle::Violation;
+use crate::swarm::processors;
+use crate::world::catch_panic;
+
+/// A kind of accident.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Accident {
+    /// The disk of a silent server starts elsewhere, and the old machine returns.
+    MoveServer,
+    /// The same for a client agent.
+    MoveClient,
+    /// A new server takes the name of a silent one, which returns.
+    Replace,
+    /// Most servers go back to earlier disks.
+    Revert,
+    /// Most servers lose their disks.
+    Empty,
+    /// One server recovers the cluster, and the lost ones return.
+    Recover,
+    /// New servers restore a backup, and the old ones stop one after the other and return.
+    Restore,
+    /// One value changes on the disk of one server.
+    Corrupt,
+}
+
+impl Accident {
+    /// All kinds.
+    pub const ALL: [Self; 8] = [
+        Self::MoveServer,
+        Self::MoveClient,
+        Self::Replace,
+        Self::Revert,
+        Self::Empty,
+        Self::Recover,
+        Self::Restore,
+        Self::Corrupt,
+    ];
+}
+
+/// The result of a run.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The first violation, if there was one.
+    pub violation: Option<Violation>,
+    /// The number of acknowledged writes.
+    pub acknowledged: u64,
+    /// How often a server has halted.
+    pub halts: u64,
+    /// The steps of the operator, and the events of the agents.
+    pub lines: Vec<String>,
+}
+
+/// The accidents of a seed.
+pub fn plan(seed: u64) -> [Accident; 2] {
+    let mut rng = Rng::stream(seed, "accidents");
+    [(); 2].map(|()| Accident::ALL[rng.below(Accident::ALL.len() as u64) as usize])
+}
+
+/// Runs the accidents of a seed. `keep` says whether to keep the lines.
+pub fn run(seed: u64, keep: bool) -> Outcome {
+    let mut datacenter = Datacenter::new(seed, keep);
+    let result = catch_panic(|| {
+        datacenter.settle()?;
+        plan(seed).into_iter().try_for_each(|it| datacenter.have(it))
+    });
+    let violation = result.map_or_else(
+        |(location, text)| Some(datacenter.violation(&format!("panic {location}"), text)),
+        Result::err,
+    );
+    let network = datacenter.network;
+    let (acknowledged, halts) = (network.acknowledged_count, network.halts);
+    Outcome { violation, acknowledged, halts, lines: network.lines.unwrap_or_default() }
+}
+
+/// Runs seeds on all processors. Returns their outcomes in order.
+///
+/// # Panics
+///
+/// If a thread cannot be started.
+pub fn swarm(seeds: Range<u64>) -> Vec<(u64, Outcome)> {
+    let threads = processors();
+    let share = |thread| {
+        seeds.clone().skip(thread).step_by(threads).map(|it| (it, run(it, false))).collect()
+    };
+    let mut outcomes: Vec<_> = thread::scope(|scope| {
+        let all: Vec<_> = (0..threads).map(|it| scope.spawn(move || share(it))).collect();
+        all.into_iter()
+            .flat_map(|it| -> Vec<_> { it.join().expect("a run catches its panics") })
+            .collect()
+    });
+    outcomes.sort_by_key(|it| it.0);
+    outcomes
+}

@@ -1,0 +1,52 @@
+//! Operators' accidents in pairs.
+
+use tribune_sim::{accidents, depth};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[test]
+fn no_pair_of_accidents_breaks_an_invariant() {
+    let seeds = depth::seeds(2_000);
+    let outcomes = accidents::swarm(0..seeds);
+    for (seed, outcome) in &outcomes {
+        assert_eq!(outcome.violation, None, "`sim accidents --seed {seed}`");
+        assert!(0 < outcome.acknowledged, "seed {seed} has no writes");
+    }
+    let halts: u64 = outcomes.iter().map(|it| it.1.halts).sum();
+    assert!(seeds / 4 <= halts, "only {halts} servers have halted");
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_planted_bug_of_a_pair_of_accidents_breaks_its_invariant() {
+    use accidents::Accident::{Corrupt, MoveClient, MoveServer, Recover, Replace, Restore, Revert};
+    use tribune_base::bug::{Bug, violation_with};
+    use tribune_golden::seeds::RecordedSeeds;
+
+    let cases = [
+        (Bug::I09, MoveServer, "ID-1"),
+        (Bug::I09, MoveClient, "ID-1"),
+        (Bug::I10, MoveServer, "ID-7"),
+        (Bug::I11, Revert, "ID-10"),
+        (Bug::I12, Revert, "ID-10"),
+        (Bug::I18, Revert, "ID-10"),
+        (Bug::I13, Recover, "ID-11"),
+        (Bug::I14, Recover, "ID-11"),
+        (Bug::I15, Restore, "ID-11"),
+        // The servers find the wrong value themselves, so one halts without an accident.
+        (Bug::I16, Replace, "ID-7"),
+        (Bug::I17, Corrupt, "ID-10"),
+    ];
+    let mut seeds = RecordedSeeds::open("tests/seeds/accidents.txt");
+    for (bug, accident, id) in cases {
+        let run = |seed| {
+            (accidents::plan(seed)[0] == accident).then(|| accidents::run(seed, false).violation)?
+        };
+        seeds.find(&format!("{bug:?} {accident:?} {id}"), 0..3_000, |seed| {
+            violation_with(bug, seed, run).filter(|it| it.id == id)
+        });
+    }
+    seeds.finish();
+}

@@ -2,10 +2,18 @@
 
 mod clusters;
 mod copies;
+mod diagnosis;
+mod divergence;
 mod failover;
+mod generations;
 pub(crate) mod keys;
+mod successors;
 
-use tribune_tests::agent::{Agent, eventually};
+use std::fs;
+use std::path::Path;
+
+use tribune_tests::agent::{Agent, Place, eventually};
+use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 
 /// Starts a datacenter with a key, and with a service at its client agent.
@@ -54,6 +62,74 @@ pub(crate) fn finding(agent: &Agent, kind: &str) -> String {
 fn flags<'a>(agent: &'a Agent, names: &[&str]) -> Vec<&'a str> {
     let all = agent.arguments.iter().map(String::as_str);
     all.filter(|it| names.iter().any(|name| it.starts_with(name))).collect()
+}
+
+/// Prepares an agent with a copy of the data directory and of the settings of one that does not write meanwhile.
+fn prepare_successor(original: &Agent, place: Place, name: &str) -> Agent {
+    let names = ["-retry-join", "-cluster-key-file", "-bootstrap-expect", "-hcl=autopilot"];
+    let mut arguments = flags(original, &names);
+    let bind = format!("-bind={}", place.ip);
+    let http = format!(r#"-hcl=addresses {{ http = "{}" }}"#, place.ip);
+    arguments.extend([&bind, &http, "-https-port=-1", "-hcl=performance { raft_multiplier = 1 }"]);
+    arguments.extend(original.arguments.iter().map(String::as_str).filter(|it| *it == "-server"));
+    let mut successor = Agent::prepare_at(place, name, &arguments);
+    successor.token.clone_from(&original.token);
+    copy_directory(&original.data(), &successor.data());
+    successor
+}
+
+/// Replaces the directory `to` by a copy of `from`.
+fn copy_directory(from: &Path, to: &Path) {
+    if to.exists() {
+        fs::remove_dir_all(to).unwrap();
+    }
+    assert!(clean_command("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+/// Writes twenty keys into a folder.
+#[track_caller]
+fn write_keys(agent: &Agent, folder: &str) {
+    for n in 0..20 {
+        eventually("a write succeeds", || {
+            agent.put(&format!("/v1/kv/{folder}/{n}"), "").status == 200
+        });
+    }
+}
+
+/// Waits until the agent reads those keys.
+#[track_caller]
+fn expect_keys(agent: &Agent, folder: &str) {
+    eventually(&format!("all keys of {folder} are there"), || {
+        let keys = agent.try_call("GET", &format!("/v1/kv/{folder}/?keys"), b"");
+        keys.is_ok_and(|it| it.status == 200 && it.json().as_array().unwrap().len() == 20)
+    });
+}
+
+/// Waits until the diagnosis at an agent has no critical finding.
+#[track_caller]
+fn expect_no_problem(agent: &Agent) {
+    eventually("the diagnosis has no critical finding", || {
+        let diagnosis = agent.try_call("GET", "/v1/operator/diagnose", b"");
+        diagnosis.is_ok_and(|it| it.status == 200 && !it.text().contains(r#""critical""#))
+    });
+}
+
+/// Restarts a server with a `peers.json` that lists only itself, and waits until it leads.
+fn recover_from(server: &mut Agent) {
+    if server.is_running() {
+        server.kill();
+    }
+    let id = fs::read_to_string(server.data().join("node-id")).unwrap();
+    let peers = format!(r#"[{{"id": "{}", "address": "{}"}}]"#, id.trim(), server.server);
+    fs::write(server.data().join("raft/peers.json"), peers).unwrap();
+    server.spawn();
+    server.wait_until_ready();
+}
+
+fn restart(agent: &mut Agent) {
+    agent.kill();
+    agent.spawn();
+    eventually("the agent runs", || agent.try_call("GET", "/", b"").is_ok());
 }
 
 /// Prepares the only server of another cluster, which has the cluster key of `all`.

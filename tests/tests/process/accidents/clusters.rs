@@ -4,8 +4,8 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::Datacenter;
 
 use super::{
-    ALIVE, FAILED, finding, has_key, has_service, prepare_lone_server, start, start_secondary,
-    status,
+    ALIVE, FAILED, finding, has_key, has_service, prepare_lone_server, restart, start,
+    start_secondary, status,
 };
 
 /// Replaces all servers by empty ones at the same addresses.
@@ -105,12 +105,6 @@ fn in_an_outage_only_an_operator_moves_a_client_agent_to_a_cluster_that_ran_besi
     all.client.run(&["join", &format!("-token={}", token.trim()), &reused.to_string()]);
     all.client.wait_until_ready();
     assert_eq!(all.client.get("/v1/kv/config/colour").status, 404);
-}
-
-fn restart(agent: &mut Agent) {
-    agent.kill();
-    agent.spawn();
-    eventually("the agent runs", || agent.try_call("GET", "/", b"").is_ok());
 }
 
 #[test]

@@ -1,23 +1,16 @@
 //! Cloned machines.
 
 use tribune_tests::agent::{Agent, Place, eventually};
-use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::network::Network;
 
-use super::{fill, finding, flags, has_service, start};
+use super::{fill, finding, has_service, prepare_successor, start};
 
 /// Prepares an agent with a copy of the data directory and of the settings of a running one.
 fn prepare_copy(original: &Agent, place: Place, name: &str) -> Agent {
-    let mut arguments = flags(original, &["-retry-join", "-cluster-key-file", "-bootstrap-expect"]);
-    let bind = format!("-bind={}", place.ip);
-    arguments.extend([&bind, "-https-port=-1"]);
-    arguments.extend(original.arguments.iter().map(String::as_str).filter(|it| *it == "-server"));
-    let copy = Agent::prepare_at(place, name, &arguments);
     original.signal("STOP");
-    let copied = clean_command("cp").arg("-a").args([original.data(), copy.data()]).status();
+    let copy = prepare_successor(original, place, name);
     original.signal("CONT");
-    assert!(copied.unwrap().success());
     copy
 }
 

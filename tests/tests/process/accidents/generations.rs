@@ -1,0 +1,133 @@
+//! Clusters that a recovery or a restore has superseded.
+
+use std::fs;
+
+use tribune_tests::agent::{Agent, eventually};
+
+use super::{
+    FAILED, expect_keys, expect_no_problem, finding, has_key, has_service, prepare_lone_server,
+    recover_from, restart, start, status, write_keys,
+};
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn lost_servers_that_return_after_a_recovery_get_no_writes_and_halt() {
+    let mut all = start();
+    all.servers[1..].iter_mut().for_each(Agent::kill);
+    recover_from(&mut all.servers[0]);
+    write_keys(&all.client, "recovered");
+    let generation = all.client.data().join("identity/generation");
+    eventually("gossip has told the client agent", || generation.exists());
+
+    // Without the survivor, the lost servers cannot know of the recovery.
+    all.servers[0].kill();
+    all.servers[1..].iter_mut().for_each(Agent::spawn);
+    all.wait_until_ready();
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    restart(&mut all.client);
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    let token = fs::read_to_string(all.client.data().join("recovery.token")).unwrap();
+    let usual = all.client.token.replace(token.trim().to_owned());
+    assert!(finding(&all.client, "server_superseded").contains("c1 does not call it"));
+    all.client.token = usual;
+
+    all.servers[0].spawn();
+    expect_keys(&all.client, "recovered");
+    for lost in &all.servers[1..] {
+        assert!(finding(lost, "server_superseded").contains("move its data directory aside"));
+        lost.expect_log("a recovery has continued the cluster without it");
+    }
+    assert_eq!(all.servers[1].get("/v1/kv/config/colour?stale").status, 500);
+    eventually("the catalog has the service", || has_service(&all.client));
+
+    for lost in 1..3 {
+        all.servers[lost].kill();
+        all.wipe(lost);
+        all.servers[lost].spawn();
+    }
+    all.wait_until_ready();
+    all.wait_for_voters(3);
+    expect_no_problem(&all.client);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn two_separate_recoveries_are_a_split_cluster_until_one_is_given_up() {
+    let mut all = start();
+    all.servers.iter_mut().for_each(Agent::kill);
+    recover_from(&mut all.servers[0]);
+    let generation = all.client.data().join("identity/generation");
+    eventually("the client agent has followed the first one", || generation.exists());
+    recover_from(&mut all.servers[1]);
+    for agent in [&all.servers[0], &all.servers[1], &all.client] {
+        assert!(finding(agent, "split_cluster").contains("separate recoveries"));
+    }
+
+    write_keys(&all.servers[1], "second");
+    all.servers[0].kill();
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    let token = all.client.data().join("recovery.token");
+    let (token, address) =
+        (format!("-token-file={}", token.display()), all.servers[1].lan.to_string());
+    all.client.run(&["join", &token, &address]);
+    expect_keys(&all.client, "second");
+    expect_no_problem(&all.client);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_client_agent_follows_a_planned_move_and_does_not_return() {
+    let mut all = start();
+    let (lookup, backup) = (all.client.dir().join("servers"), all.client.dir().join("backup.snap"));
+    let point_at = |servers: &[Agent]| {
+        fs::write(&lookup, servers.iter().map(|it| format!("{}\n", it.lan)).collect::<String>())
+            .unwrap();
+    };
+    point_at(&all.servers);
+    all.client.arguments.retain(|it| !it.starts_with("-retry-join"));
+    all.client.add_argument(format!("-retry-join=exec=cat {}", lookup.display()));
+    all.client.add_argument("-retry-interval=1s");
+    restart(&mut all.client);
+    all.client.wait_until_ready();
+    all.client.run(&["snapshot", "save", &backup.display().to_string()]);
+
+    let mut new = ["m1", "m2", "m3"].map(|it| prepare_lone_server(&all, it));
+    let joins = new.each_ref().map(|it| format!("-retry-join={}", it.lan));
+    for server in &mut new {
+        server.add_argument("-bootstrap-expect=3");
+        server.arguments.extend(joins.clone());
+        server.spawn();
+    }
+    new[0].wait_until_ready();
+    new[0].run(&["snapshot", "restore", &backup.display().to_string()]);
+    write_keys(&new[0], "moved");
+    point_at(&new);
+    all.servers[..2].iter_mut().for_each(Agent::kill);
+    let folder = all.client.data().join("identity");
+    eventually("the agent has met both clusters", || folder.join("other-cluster").exists());
+    all.servers[2].kill();
+    expect_keys(&all.client, "moved");
+    eventually("the catalog has the service", || has_service(&new[0]));
+
+    point_at(&all.servers);
+    new.iter_mut().for_each(Agent::kill);
+    all.servers.iter_mut().for_each(Agent::spawn);
+    all.wait_until_ready();
+    eventually("the new servers have failed", || status(&all.client, "m1") == FAILED);
+    assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
+    assert_eq!(all.servers[0].get("/v1/kv/stray").status, 404);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_first_server_of_a_grown_cluster_joins_it_after_it_has_lost_its_disk() {
+    let mut all = start();
+    all.servers[0].kill();
+    all.wipe(0);
+    all.servers[0].add_argument("-bootstrap-expect=1");
+    all.servers[0].spawn();
+    all.wait_until_ready();
+    assert!(has_key(&all.servers[0]));
+    all.wait_for_voters(3);
+    expect_no_problem(&all.client);
+}

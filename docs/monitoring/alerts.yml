@@ -25,6 +25,16 @@ groups:
         for: 30s
         annotations:
           summary: "The servers form separate clusters with different data."
+      - alert: TribuneServerHalted
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"server_diverged|server_superseded"})
+        for: 15s
+        annotations:
+          summary: "The server {{ $labels.subject }} has halted, because its data is not that of its cluster."
+      - alert: TribuneStatesDiffer
+        expr: max by (datacenter, severity) (consul_diagnose_finding{kind="states_differ"})
+        for: 30s
+        annotations:
+          summary: "The servers have different states, and no majority agrees on one."
       - alert: TribuneServerDown
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="server_down"})
         for: 1m
@@ -138,7 +148,7 @@ groups:
         annotations:
           summary: "A token of the agent {{ $labels.subject }} has ended."
       - alert: TribuneAgentProblem
-        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|bootstrap_delayed|views_full"})
+        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|disk_outdated|server_refused|bootstrap_delayed|views_full"})
         for: 2m
         annotations:
           summary: "The diagnosis reports {{ $labels.kind }} for {{ or $labels.subject `several agents` }}."

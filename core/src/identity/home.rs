@@ -10,7 +10,7 @@
 //! | It has | The agent follows |
 //! | --- | --- |
 //! | restored a backup | yes |
-//! | restored none | unless an own server is merely down at an address to join, or at any address after the two clusters have run side by side. That one may have the last copy of the data |
+//! | restored none | unless it has taken one address to join from an own server and another is merely down at a second, or one is down anywhere after the two clusters have run side by side. That server may have the last copy of the data |
 //! | been left for a later restore | never |
 //!
 //! An operator's join skips this table.
@@ -279,7 +279,10 @@ impl Home {
             return true;
         }
         let is_rival = offer.origin() == self.stored.rival;
-        restored_at(offer) == Index(0) && asked.silent.iter().any(|it| is_rival || is_told(it))
+        let mut successors = self.stored.told.iter().filter_map(|it| self.strangers.get(it));
+        let has_own_address = successors.any(|it| it.0.tags.origin() == offer.origin());
+        restored_at(offer) == Index(0)
+            && asked.silent.iter().any(|it| is_rival || has_own_address && is_told(it))
     }
 
     /// Whether the agent has left the cluster with these tags, and its own one has restored a backup since.

@@ -149,6 +149,19 @@ impl ProcessGroup {
         self.life.on_reload(signal, Instant::now());
     }
 
+    /// Waits until the program has finished its last [reload](Self::reload), during which it may drop signals.
+    pub async fn finish_reload(&mut self) {
+        while let Some(signal) = self.life.reloading()
+            && matches!(self.leader.try_wait(), Ok(None))
+        {
+            let readiness = self.readiness(signal);
+            self.life.on_readiness(readiness, Instant::now());
+            if self.life.reloading().is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
     /// Asks the program to end. [`wait`](Self::wait) then asks the other processes, and kills all after `grace`.
     pub fn begin_stop(&mut self, signal: Option<Signal>, grace: Duration) {
         self.life.on_stop(grace, Instant::now());
@@ -235,12 +248,18 @@ impl ProcessGroup {
         Ok(self.orphan_status.filter(|_| status.signal().is_some()).unwrap_or(status))
     }
 
+    /// What a reload signal would do. Without `/proc`, the program counts as ready.
+    fn readiness(&mut self, signal: Signal) -> Readiness {
+        match self.members() {
+            Some(all) => recipients::readiness(&all, self.groups[0], signal),
+            None => Readiness::Ready,
+        }
+    }
+
     fn census(&mut self, has_leader: bool) -> Census {
         if has_leader {
-            let (leader, reload) = (self.groups[0], self.life.reload());
-            let readiness =
-                reload.and_then(|it| Some(recipients::readiness(&self.members()?, leader, it)));
-            return Census::Leader(readiness.unwrap_or(Readiness::Ready));
+            let reload = self.life.reload();
+            return Census::Leader(reload.map_or(Readiness::Ready, |it| self.readiness(it)));
         }
         let census = match self.members() {
             Some(all) if all.is_empty() => Census::Empty,

@@ -52,8 +52,13 @@ pub(crate) async fn run(
                 Order::Exit(code) => supervisor.on_exit(code),
             },
         };
-        if let Some(at) = loaded_at.take_if(|_| action.as_ref().is_some_and(Action::signals)) {
-            sleep_until(at).await;
+        if let (Some(action), Some(Started { group, .. })) = (&action, &mut started)
+            && action.signals()
+        {
+            if let Some(at) = loaded_at.take() {
+                sleep_until(at).await;
+            }
+            group.finish_reload().await;
         }
         if action.as_ref().is_some_and(Action::begins_loading) {
             loaded_at = Some(Instant::now() + LOADING);
@@ -125,5 +130,5 @@ async fn next_end(running: &mut Option<Started>, is_unasked: bool, rollout: &Sha
     }
 }
 
-/// How long a program gets no signal while it loads its files. `HAProxy` would drop it, also the one to stop.
+/// How long a program gets no signal after its start. `HAProxy` would drop it, also the one to stop.
 const LOADING: Duration = Duration::from_secs(1);

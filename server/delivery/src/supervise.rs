@@ -56,9 +56,9 @@ impl Action {
         matches!(self, Self::Pass(_) | Self::Reload(_) | Self::Stop(..))
     }
 
-    /// Whether a program that reloads by a signal begins to load its files.
+    /// Whether a program that reloads by a signal starts.
     pub(crate) const fn begins_loading(&self) -> bool {
-        matches!(self, Self::Reload(_) | Self::Start(Program { reload: Reload::Signal(_), .. }))
+        matches!(self, Self::Start(Program { reload: Reload::Signal(_), .. }))
     }
 }
 

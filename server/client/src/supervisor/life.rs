@@ -20,6 +20,8 @@ pub(super) struct Life {
     leftover_grace: Option<Duration>,
     /// A signal that waits for its handler, until this time.
     reload: Option<(Signal, Instant)>,
+    /// The last such signal that has found its handler, and when.
+    reloading: Option<(Signal, Instant)>,
     /// When a stop reaches the processes that it has spared.
     sweep_at: Option<Instant>,
     has_swept: bool,
@@ -72,6 +74,7 @@ impl Life {
             deadline: None,
             leftover_grace,
             reload: None,
+            reloading: None,
             sweep_at: None,
             has_swept: false,
             was_killed: false,
@@ -80,6 +83,17 @@ impl Life {
 
     pub(super) fn reload(&self) -> Option<Signal> {
         self.reload.map(|it| it.0)
+    }
+
+    /// The signal of a reload that may still be under way.
+    pub(super) fn reloading(&self) -> Option<Signal> {
+        self.reloading.map(|it| it.0)
+    }
+
+    /// A reload has ended when the program handles its signal again.
+    pub(super) fn on_readiness(&mut self, readiness: Readiness, now: Instant) {
+        let duration = if readiness == Readiness::Ready { RELOAD_MIN } else { RELOAD_MAX };
+        self.reloading.take_if(|it| it.1 + duration <= now);
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -123,7 +137,9 @@ impl Life {
             (Phase::Running, Census::Leader(readiness), _) => {
                 let idle = if self.reload.is_some() { Step::Poll } else { Step::Wait };
                 let due = self.reload.take_if(|it| readiness == Readiness::Ready || it.1 <= now);
-                return due.map_or(idle, |it| Step::Tell(it.0));
+                let Some((signal, _)) = due else { return idle };
+                self.reloading = (readiness == Readiness::Ready).then_some((signal, now));
+                return Step::Tell(signal);
             }
             (Phase::Running, Census::Leftovers, _) => (Phase::Settling, SETTLING, Step::Poll),
             (Phase::Settling, _, Some(grace)) if is_due => {
@@ -155,6 +171,12 @@ impl Life {
 
 /// A program that starts would die of a signal, and `haproxy` ignores it while it reloads.
 const HANDLER_WAIT: Duration = Duration::from_secs(5);
+
+/// A program may keep its handler for a moment after the signal.
+const RELOAD_MIN: Duration = Duration::from_secs(1);
+
+/// A program may never install its handler again.
+const RELOAD_MAX: Duration = Duration::from_secs(30);
 
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
@@ -190,6 +212,23 @@ mod tests {
             (133, Empty, End),
         ];
         check(&mut Life::new(Some(GRACE)), Instant::now(), &steps);
+    }
+
+    #[test]
+    fn a_reload_lasts_until_its_signal_has_a_handler_again() {
+        use Readiness::{Ready, Unknown};
+        for steps in [
+            [(0, Ready, true), (9, Unknown, true), (10, Ready, false)],
+            [(1, Unknown, true), (29, Unknown, true), (30, Unknown, false)],
+        ] {
+            let (mut life, start) = (Life::new(None), Instant::now());
+            life.on_reload(Signal::USR2, start);
+            check(&mut life, start, &[(0, Leader(Ready), Tell(Signal::USR2))]);
+            for (second, readiness, is_reloading) in steps {
+                life.on_readiness(readiness, start + Duration::from_secs(second));
+                assert_eq!(life.reloading().is_some(), is_reloading, "at {second}");
+            }
+        }
     }
 
     #[test]

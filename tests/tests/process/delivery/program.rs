@@ -88,6 +88,26 @@ fn the_program_starts_after_its_files_and_gets_signals() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_change_and_a_stop_wait_for_the_end_of_a_long_reload() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    place.write("in", "{{ key `a` }}\n");
+    // Like `haproxy`, it drops signals while it reloads.
+    let functions = "handle() { trap load USR2; trap 'exit 3' TERM; }; \
+                     load() { trap '' USR2 TERM; cat out >> runs; sleep 7; handle; }";
+    let exec = format!("-exec={functions}; handle; cat out >> runs; {IDLE}");
+    let mut running =
+        place.spawn("template -template=in:out -exec-reload-signal=SIGUSR2", &[&exec]);
+    for (value, runs) in [("1", "1\n"), ("2", "1\n2\n"), ("3", "1\n2\n3\n")] {
+        agent.put("/v1/kv/a", value);
+        place.expect("runs", runs);
+    }
+    running.signal("TERM");
+    assert_eq!(running.wait(), Some(3));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_program_that_ignores_its_signal_is_killed_with_its_children() {
     let agent = Agent::dev();
     let place = Workplace::new(agent.http);

@@ -226,7 +226,10 @@ impl Node {
         let is_ready = |_: &u64, it: &mut ReadRequest| {
             it.index.is_some_and(|index| index <= commit || bug!(R36))
         };
-        for (_, ReadRequest { index, reads, .. }) in self.reads.requests.extract_if(.., is_ready) {
+        let ready = self.reads.requests.extract_if(.., is_ready);
+        for (_, ReadRequest { index, reads, deadline, .. }) in ready {
+            // A follower that catches up may still wait for the index of an earlier time.
+            self.commit_freshness.set_at_least(deadline - self.config.election_timeout);
             let index = index.unwrap_or(commit);
             self.outputs.extend(reads.into_iter().map(|id| Output::ReadReady { id, index }));
         }

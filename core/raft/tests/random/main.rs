@@ -24,7 +24,7 @@ use tribune_base::id::{Index, LogId, ServerId, Term};
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::{
     Appended, Config, Configuration, Entry, HardState, Message, Node, Output, Payload, ProbeId,
-    ProbeResult, Restored, Role, Round, SnapshotMeta,
+    ProbeResult, ReadId, Restored, Role, Round, SnapshotMeta,
 };
 use world::{Faults, World};
 
@@ -188,8 +188,34 @@ fn a_follower_is_current_only_with_the_committed_entries() {
     missing_entries();
 }
 
-/// A new follower learns the leader's commit index, but does not have the entries yet.
+#[test]
+fn a_follower_that_catches_up_is_current_as_of_the_read_that_it_answers() {
+    let (mut node, leader, term) = (follower_that_lacks_an_entry(), ServerId(2), Term(1));
+    let (later, index) = (Instant::START + Duration::from_millis(100), Index(2));
+    node.read_index(later, ReadId(1));
+    let batch = read_index_batch(&mut node);
+    node.step(later, leader, Message::ReadIndexResponse { term, batch, index: Some(index) });
+    let entry = |it| Entry { id: LogId::new(term, Index(it)), payload: Payload::Empty };
+    let (prev_log, entries) = (LogId::default(), vec![entry(1), entry(2)]);
+    node.step(
+        later,
+        leader,
+        Message::AppendEntries { term, prev_log, entries, leader_commit: index },
+    );
+    assert_eq!(node.current_as_of(), Some(later));
+}
+
 fn missing_entries() {
+    let (mut node, term, now) = (follower_that_lacks_an_entry(), Term(1), Instant::START);
+    assert_eq!(node.current_as_of(), None, "the follower lacks the entry");
+    let entries = vec![Entry { id: LogId::new(term, Index(1)), payload: Payload::Empty }];
+    let (prev_log, leader_commit) = (LogId::default(), Index(1));
+    node.step(now, ServerId(2), Message::AppendEntries { term, prev_log, entries, leader_commit });
+    assert_eq!(node.current_as_of(), Some(now));
+}
+
+/// A new follower has learned the leader's commit index, but does not have that entry yet.
+fn follower_that_lacks_an_entry() -> Node {
     let (one, two, now) = (ServerId(1), ServerId(2), Instant::START);
     let mut node = Node::new(one, Config::lan(1), Restored::default(), 1, now);
     let (term, round, nothing) = (Term(1), Round { serial: 1, sent: now }, Index(0));
@@ -202,19 +228,19 @@ fn missing_entries() {
     let seq = std::iter::from_fn(|| node.poll_output())
         .find_map(|it| if let Output::Persist(it) = it { Some(it.seq) } else { None });
     node.persisted(now, seq.expect("the follower stores the term"));
-    let batch = std::iter::from_fn(|| node.poll_output()).find_map(|it| {
-        let Output::Send { message: Message::ReadIndex { batch, .. }, .. } = it else {
-            return None;
-        };
-        Some(batch)
-    });
-    let batch = batch.expect("the follower begins a round trip");
+    let batch = read_index_batch(&mut node);
     node.step(now, two, Message::ReadIndexResponse { term, batch, index: Some(horizon) });
-    assert_eq!(node.current_as_of(), None, "the follower lacks the entry");
-    let entries = vec![Entry { id: LogId::new(term, horizon), payload: Payload::Empty }];
-    let prev_log = LogId::default();
-    node.step(now, two, Message::AppendEntries { term, prev_log, entries, leader_commit: horizon });
-    assert_eq!(node.current_as_of(), Some(now));
+    node
+}
+
+/// The number of the next request of a follower for its leader's index.
+fn read_index_batch(node: &mut Node) -> u64 {
+    while let Some(output) = node.poll_output() {
+        if let Output::Send { message: Message::ReadIndex { batch, .. }, .. } = output {
+            return batch;
+        }
+    }
+    panic!("the follower does not ask its leader");
 }
 
 /// A rejected heartbeat of an earlier term does not count as an answer to the round with the same

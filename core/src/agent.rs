@@ -360,7 +360,7 @@ impl Agent {
             }
         }
         if let Some(server) = &mut self.server {
-            any |= server.compare_servers(&mut self.cx, &mut self.membership, &mut self.local);
+            any |= server.review_servers(&mut self.cx, &mut self.membership, &mut self.local);
             any |= server.advance_locks(&mut self.cx);
             server.repeat_early_comparison(&self.cx, &mut self.local);
             server.send_queued(&mut self.cx);
@@ -543,7 +543,11 @@ impl Agent {
     }
 
     /// A call to another agent has ended.
-    fn on_call_result(&mut self, CallResult { origin, target, result, was_slow }: CallResult) {
+    fn on_call_result(&mut self, ended: CallResult) {
+        let CallResult { origin, target, result, was_slow, served_by } = ended;
+        if let Some(generation) = served_by.as_ref().and_then(|it| self.home.shown_by(it)) {
+            self.follow_generation(generation);
+        }
         let Self { cx, membership, local, leave, server, .. } = self;
         match (origin, server) {
             (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),
@@ -597,7 +601,7 @@ impl Agent {
                 self.advance_leave();
             }
             (origin, Some(server)) => {
-                let ended = CallResult { origin, target, result, was_slow };
+                let ended = CallResult { origin, target, result, was_slow, served_by };
                 server.on_call_result(cx, membership, local, ended);
             }
             (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),

@@ -299,7 +299,7 @@ impl LocalSync {
             | Reply::Exchange { .. }
             | Reply::Identity(_)
             | Reply::Run(_)
-            | Reply::Compared(_)
+            | Reply::Hash(_)
             | Reply::Tokens(_)
             | Reply::Findings(_)
             | Reply::GossipKeys(_)

@@ -14,7 +14,7 @@
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
 //! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
 //! | [`Meet`](Call::Meet) | servers, and agents with the same id | yes | bulk | the run of the agent |
-//! | [`Compare`](Call::Compare) | the leader | yes | control | the hash of the state |
+//! | [`Hash`](Call::Hash) | the leader | yes | control | the hash of the state |
 //! | [`GossipKeys`](Call::GossipKeys) | servers of this cluster | yes | control | the keys |
 //! | [`Keyring`](Call::Keyring) | members of the pool | yes | bulk, WAN | the operation |
 //!
@@ -46,7 +46,7 @@ use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
-use crate::comparison::{Compared, Comparison};
+use crate::comparison::{HashReply, HashRequest};
 use crate::identity::{Meeting, Run};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
@@ -159,7 +159,7 @@ pub enum Call {
     Meet(#[n(0)] Box<Meeting>),
     /// Return the hash of the state at an index, or halt because that differs.
     #[n(32)]
-    Compare(#[n(0)] Box<Comparison>),
+    Hash(#[n(0)] Box<HashRequest>),
     /// Return the keys of a pool, if most voters use them. The caller names the first id of its cluster.
     #[n(29)]
     GossipKeys(#[n(0)] PoolKind, #[n(1)] Option<ClusterId>),
@@ -338,9 +338,9 @@ pub enum Reply {
     /// Of [`Call::Meet`].
     #[n(28)]
     Run(#[n(0)] Box<Run>),
-    /// Of [`Call::Compare`].
+    /// Of [`Call::Hash`].
     #[n(32)]
-    Compared(#[n(0)] Compared),
+    Hash(#[n(0)] HashReply),
     /// Of [`Call::GossipKeys`], the primary one first.
     #[n(29)]
     GossipKeys(#[n(0)] Vec<Secret>),
@@ -487,7 +487,7 @@ impl Call {
             | Self::Leave { .. }
             | Self::ClusterKey
             | Self::GossipKeys(..)
-            | Self::Compare(_)
+            | Self::Hash(_)
             | Self::Identify => Channel::Control,
         }
     }
@@ -507,7 +507,7 @@ impl Call {
             | Self::ClusterKey
             | Self::Identify
             | Self::Meet(_)
-            | Self::Compare(_)
+            | Self::Hash(_)
             | Self::GossipKeys(..)
             | Self::Keyring { .. } => true,
         }

@@ -89,8 +89,8 @@ pub(crate) struct Server {
     first_last: LogId,
     halt: Halt,
     comparisons: Comparisons,
-    /// Whether [`Self::compare_servers`] is due.
-    is_comparison_due: bool,
+    /// Whether [`Self::review_servers`] is due.
+    is_review_due: bool,
     /// Whether this server has compared its services with a state that was far behind.
     has_compared_early: bool,
     /// The duties of the leader. Invariant: `Some` exactly while this server is an established leader.
@@ -126,7 +126,7 @@ impl Server {
             discovery: Discovery::new(cx.now()),
             contact: GossipContact::default(),
             bootstrap: Bootstrap::default(),
-            is_comparison_due: true,
+            is_review_due: true,
             has_compared_early: false,
             leadership: None,
         }
@@ -241,7 +241,7 @@ impl Server {
                 self.contact.check(cx, membership, &self.consensus);
             }
             self.check_integrity(cx, local);
-            self.is_comparison_due = true;
+            self.is_review_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);
     }
@@ -403,7 +403,7 @@ impl Server {
             Call::GossipKeys(pool, origin) => {
                 self.contact.on_call(cx, (membership, consensus), (id, peer), (pool, origin));
             }
-            Call::Compare(call) => self.on_comparison(cx, local, id, &call),
+            Call::Hash(call) => self.on_comparison(cx, local, id, &call),
             Call::Exchange { .. }
             | Call::Keyring { .. }
             | Call::Identify
@@ -457,8 +457,13 @@ impl Server {
                     });
                 }
             }
+            Origin::Namesake => {
+                if let Ok(rpc::Reply::Identity(server)) = result {
+                    self.on_namesake_identity(cx, membership, *server);
+                }
+            }
             Origin::Move(id, address) => {
-                self.is_comparison_due |=
+                self.is_review_due |=
                     self.moves.on_reply(cx, consensus.raft(), id, address, result);
             }
             Origin::Comparison(from, index) => self.on_compared(cx, local, from, index, result),

@@ -20,7 +20,7 @@ use tribune_base::id::{ClusterId, Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
-use tribune_core::comparison::Compared;
+use tribune_core::comparison::HashReply;
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
     ServerIdentity, SyncCaller, SyncTokens,
@@ -248,7 +248,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("watch tokens", Call::WatchTokens(vec![(Some(Secret("t").digest()), 7), (None, 0)])),
         ("ask for findings", Call::Findings("c1".into())),
         ("meet", Call::Meet(Box::default())),
-        ("compare", Call::Compare(Box::default())),
+        ("hash_request", Call::Hash(Box::default())),
         ("ask for gossip keys", Call::GossipKeys(PoolKind::Lan, Some(ClusterId(8)))),
         ("keyring of the LAN pool", Call::Keyring { pool: PoolKind::Lan, query: 7 }),
         ("keyring of the WAN pool", Call::Keyring { pool: PoolKind::Wan, query: 7 }),
@@ -271,7 +271,7 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
         ("committed", Ok(Reply::Committed(committed))),
         ("node", Ok(Reply::Node(Box::new(rows)))),
         ("identity", Ok(Reply::Identity(Box::new(identity())))),
-        ("compared", Ok(Reply::Compared(Compared::default()))),
+        ("hash_reply", Ok(Reply::Hash(HashReply::default()))),
         ("cluster keys", Ok(Reply::ClusterKeys(vec![ClusterKey([7; 32])]))),
         ("gossip keys", Ok(Reply::GossipKeys(vec![Secret("key".into())]))),
         ("keyring operation", Ok(Reply::Keyring(KeyringOperation::Use("key".into())))),

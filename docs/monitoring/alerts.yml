@@ -14,7 +14,7 @@ groups:
           summary: "No leader can be scraped. Without one, writes and most reads fail."
       - alert: TribuneAgentCutOff
         expr: >-
-          max by (datacenter, instance) (consul_diagnose_finding{kind=~"no_cluster|no_leader|no_quorum|no_servers|views_outdated"})
+          max by (datacenter, instance) (consul_diagnose_finding{kind=~"no_cluster|no_leader|no_quorum|recovery_incomplete|no_servers|views_outdated"})
           and on (datacenter) (consul_server_isLeader == 1)
         for: 2m
         labels: { severity: warning }

@@ -306,7 +306,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 return Stopped::Log(error);
             }
             packets.drain(..).for_each(|it| self.on_packet(it));
-            results.drain(..).for_each(|it| self.on_result(it));
+            self.on_results(&mut results);
             received.drain(..).for_each(|it| self.on_received(it));
             if !requests.is_empty() {
                 now = self.clock.now();
@@ -439,6 +439,19 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             *payload = self.guard(*pool)?.open(Kind::Request, std::mem::take(payload))?;
         }
         Some(call)
+    }
+
+    /// Passes on the results of calls, after the handshakes of the connections that have carried them.
+    fn on_results(&mut self, results: &mut Vec<CallResult>) {
+        if results.is_empty() {
+            return;
+        }
+        for (address, clusters) in self.rpc.take_handshakes() {
+            self.agent.on_handshake(&address, &clusters);
+        }
+        for result in results.drain(..) {
+            self.on_result(result);
+        }
     }
 
     /// Passes on the result of a call of this agent.

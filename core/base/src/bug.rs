@@ -377,6 +377,7 @@ catalogue! {
     I16 "one server stores another value for a key" Planted;
     I17 "servers do not compare their states" Planted;
     I18 "servers with older disks use a term again" Planted;
+    I19 "a client agent learns of a recovery only by gossip" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

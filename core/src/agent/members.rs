@@ -25,6 +25,11 @@ impl Agent {
                     PoolKind::Wan => membership.on_wan_member(cx, &event),
                 }
             }
+            PoolEvent::Namesake(name, address) => {
+                if let (PoolKind::Lan, Some(server)) = (pool, &self.server) {
+                    server.on_namesake(cx, &name, address);
+                }
+            }
             PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
             PoolEvent::Joined(id, outcome) => {
                 let now = cx.now();
@@ -84,7 +89,7 @@ impl Agent {
     /// A member of the datacenter of this client agent has changed.
     fn on_member_of_client(&mut self, event: &MemberEvent) {
         let Self { cx, membership, local, home, .. } = self;
-        let is_server = update_directory(cx, local, event, home.may_call(&event.member.tags));
+        let is_server = update_directory(cx, local, event, home.may_call(&event.member));
         if ServerTags::of(&event.member).is_some() {
             let origin = cx.origin;
             home.on_servers_changed(cx, membership, local);
@@ -108,11 +113,11 @@ impl Agent {
     }
 
     /// From now on, this client agent calls only the servers of this generation.
-    fn follow_generation(&mut self, generation: Generation) {
+    pub(super) fn follow_generation(&mut self, generation: Generation) {
         let Self { cx, membership, local, home, .. } = self;
         home.set_generation(cx, local, generation);
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
-            let may_call = home.may_call(&member.tags);
+            let may_call = home.may_call(member);
             if ServerTags::of(member).is_some()
                 && may_call != cx.directory.get(member.id.into()).is_some()
             {

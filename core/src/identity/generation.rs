@@ -38,6 +38,14 @@ impl Generation {
         })
     }
 
+    /// That of a server whose cluster has had these ids, if they are those of this cluster after a recovery. The server
+    /// may still be recovering.
+    pub(crate) fn recovered_as(self, clusters: &[ClusterId]) -> Option<Self> {
+        let (&cluster, former) = clusters.split_last()?;
+        let is_related = former.first() == Some(&self.origin) && clusters.contains(&self.cluster);
+        is_related.then_some(Self { cluster, recoveries: former.len() as u64, ..self })
+    }
+
     /// The generation of an agent that has this one, and meets a server with `other`.
     ///
     /// A restore counts beside the recoveries, because new servers with the former node ids get the first id again.
@@ -68,6 +76,16 @@ pub(crate) fn separate_recoveries(node: &str, server: &str) -> Finding {
          raft/peers.json."
     );
     Severity::Critical.finding("split_cluster", "", problem, SPLIT_ADVICE)
+}
+
+/// That the recovery of `node` lists a server which takes no part in it.
+pub(crate) fn incomplete_recovery(node: &str, server: &str) -> Finding {
+    let problem = format!(
+        "The file raft/peers.json of {node} lists {server}, but gossip has {server} in the cluster from before the \
+         recovery. There it does not vote for {node}."
+    );
+    let advice = "If that server has started without the file, stop it, give it the same file, and start it again.";
+    Severity::Critical.finding("recovery_incomplete", server, problem, advice)
 }
 
 /// The index of the last restore of a server with these tags.
@@ -106,6 +124,12 @@ fn only_a_higher_generation_of_the_same_cluster_replaces_the_own_one() {
     let foreign = Generation { origin: ClusterId(9), recoveries: 5, ..sibling };
     assert_eq!(first.after_meeting(recovered), recovered);
     assert_eq!([first, sibling, foreign].map(|it| recovered.after_meeting(it)), [recovered; 3]);
+    let named =
+        |ids: &[u64]| recovered.recovered_as(&Vec::from_iter(ids.iter().copied().map(ClusterId)));
+    assert_eq!(
+        [&[1][..], &[1, 3], &[9, 2], &[1, 2]].map(named),
+        [None, None, None, Some(recovered)]
+    );
     let rebuilt = Generation { restored_at: Index(70), ..first };
     assert_eq!(recovered.after_meeting(rebuilt), rebuilt);
     assert_eq!(rebuilt.to_string().parse().ok(), Some(rebuilt));

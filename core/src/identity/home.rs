@@ -1,7 +1,8 @@
 //! The cluster of an agent, and the other clusters that it meets.
 //!
 //! A client agent takes the cluster of the first servers that it uses, and stores its generation. It follows a recovery
-//! at once, because that raises the generation of the same cluster.
+//! at once, because that raises the generation of the same cluster. Either gossip reports the recovery, or a server has
+//! named it in a handshake, and then answers with a leader. The handshake alone may name one that never succeeds.
 //!
 //! Another cluster takes its place only if it answers at the addresses that the agent is told to join, and no own
 //! server answers. An address that the agent only remembers may belong to any machine by now. What follows depends on
@@ -43,6 +44,8 @@ pub(crate) struct Home {
     stored: Stored,
     /// The members of other clusters by their addresses, and when each has last spoken.
     strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
+    /// The recovered generations that servers have named in their last handshakes, by their addresses.
+    handshakes: BTreeMap<String, Generation>,
     /// The joins of a client agent that may change its cluster.
     joins: BTreeMap<RequestId, Join>,
     /// When the last of them has begun.
@@ -120,16 +123,37 @@ impl Home {
 
     /// The generation that this client agent would have after it has met a server with these tags, if that is another.
     pub(crate) fn raised_by(&self, tags: &Tags) -> Option<Generation> {
-        let own = self.stored.generation()?;
-        Some(own.after_meeting(Generation::of(tags)?)).filter(|it| *it != own && !bug!(I13))
+        self.raised_to(Generation::of(tags)?)
     }
 
-    /// Whether this client agent may call a server with these tags.
-    pub(crate) fn may_call(&self, tags: &Tags) -> bool {
-        let Some((own, other)) = self.stored.generation().zip(Generation::of(tags)) else {
+    /// The agent at this address has named these clusters.
+    pub(crate) fn on_handshake(&mut self, address: &str, clusters: &[ClusterId]) {
+        match self.stored.generation().and_then(|it| it.recovered_as(clusters)) {
+            Some(generation) => _ = self.handshakes.insert(address.to_owned(), generation),
+            None => _ = self.handshakes.remove(address),
+        }
+    }
+
+    /// The generation that this client agent has after the server at this address has served it, if that is another.
+    pub(crate) fn shown_by(&self, address: &str) -> Option<Generation> {
+        self.raised_to(*self.handshakes.get(address)?).filter(|_| !bug!(I19))
+    }
+
+    fn raised_to(&self, other: Generation) -> Option<Generation> {
+        let own = self.stored.generation()?;
+        Some(own.after_meeting(other)).filter(|it| *it != own && !bug!(I13))
+    }
+
+    /// Whether this client agent may call a server. Its tags may be older than its handshake.
+    pub(crate) fn may_call(&self, server: &Member) -> bool {
+        let Some((own, other)) = self.stored.generation().zip(Generation::of(&server.tags)) else {
             return true;
         };
-        own.origin != other.origin || own.after_meeting(other).cluster == other.cluster || bug!(I13)
+        let named = ServerTags::of(server).and_then(|it| self.handshakes.get(&it.address));
+        own.origin != other.origin
+            || own.after_meeting(other).cluster == other.cluster
+            || named.is_some_and(|it| it.cluster == own.cluster)
+            || bug!(I13)
     }
 
     /// Stores the generation of this client agent. Its directory has to follow.
@@ -303,7 +327,7 @@ impl Home {
         self.joins.get(&id).filter(|it| it.by_operator && cx.directory.are_all_silent())?;
         let is_joined = |it: &&Member| outcome.joined.iter().any(|address| it.listens_at(*address));
         let mut joined = own_servers(cx, membership).filter(is_joined);
-        joined.find(|it| !self.may_call(&it.tags)).and_then(|it| Generation::of(&it.tags))
+        joined.find(|it| !self.may_call(it)).and_then(|it| Generation::of(&it.tags))
     }
 
     /// The tags of a server of another cluster that answers at most addresses to join, or with most of its servers.
@@ -414,7 +438,7 @@ impl Home {
         for server in own_servers(cx, membership) {
             if let Some((own, other)) = self.stored.generation().zip(Generation::of(&server.tags))
                 && server.status == Status::Alive
-                && !self.may_call(&server.tags)
+                && !self.may_call(server)
             {
                 findings.push(own.refusal(&cx.config().name, &server.name, other));
             }

@@ -58,6 +58,8 @@ pub(crate) struct Gossip {
 pub(crate) enum PoolEvent {
     /// The state or the tags of a member have changed.
     Member(MemberEvent),
+    /// The pool has refused the agent at this address, which claims the name of a member.
+    Namesake(Arc<str>, SocketAddr),
     /// A member has sent a user event.
     User(UserEvent),
     /// All addresses of a client's request to join have been tried.
@@ -398,8 +400,11 @@ impl Gossip {
                 PoolOutput::Member(event) => return Some(PoolEvent::Member(event)),
                 PoolOutput::Event(event) => return Some(PoolEvent::User(event)),
                 PoolOutput::Conflict { name, other, reason } => {
-                    let (name, reason) = (name.to_string(), reason.to_string());
-                    cx.event(Event::Refused { name, other, reason });
+                    let text = reason.to_string();
+                    cx.event(Event::Refused { name: name.to_string(), other, reason: text });
+                    if matches!(reason, tribune_gossip::Refusal::Name { .. }) {
+                        return Some(PoolEvent::Namesake(name, other));
+                    }
                 }
                 PoolOutput::Left => return Some(PoolEvent::Left),
                 PoolOutput::Query(query) => {

@@ -113,6 +113,8 @@ pub(crate) enum Origin {
     Checkup(Index, Checkup),
     /// The search for a second agent with one id.
     Meeting(Errand),
+    /// The leader, which asks an agent that claims the name of a server who it is.
+    Namesake,
     /// This server, which asks a member at another address for its disk.
     Move(ServerId, Arc<str>),
     /// The leader, which asks a server for the hash of its state at this index.
@@ -144,6 +146,8 @@ pub(crate) struct CallResult {
     pub(crate) result: Result<Reply, RpcError>,
     /// Whether the call is a read that has failed only because its server or its connection was too slow.
     pub(crate) was_slow: bool,
+    /// The address of the server, if its reply shows that its cluster has a leader.
+    pub(crate) served_by: Option<Arc<str>>,
 }
 
 impl Calls {
@@ -413,13 +417,14 @@ impl Calls {
 
     fn finish(&mut self, pending: PendingCall, result: Result<Reply, RpcError>) {
         let was_slow = result == Err(RpcError::DeadlineExceeded) && pending.is_slow_read();
-        let PendingCall { call, origin, target, .. } = pending;
+        let PendingCall { call, origin, target, sent_to, .. } = pending;
+        let served_by = sent_to.map(|it| it.1).filter(|_| result.as_ref().is_ok_and(shows_leader));
         // For a repeatable call, it does not matter whether an attempt was executed.
         let simplify = |it: RpcError| {
             if it.maybe_executed() && call.is_repeatable() { RpcError::Unsent } else { it }
         };
         let result = result.map_err(simplify);
-        self.results.push_back(CallResult { origin, target, result, was_slow });
+        self.results.push_back(CallResult { origin, target, result, was_slow, served_by });
     }
 
     fn remove(&mut self, id: CallId) -> Option<Box<PendingCall>> {
@@ -438,6 +443,14 @@ pub(crate) const CUT_OFF_MAX: Duration = Duration::from_millis(400);
 /// Whether a server says in its answer that it may be cut off from the others.
 fn lags(reply: &Reply) -> bool {
     matches!(reply, Reply::Response(it) if it.meta.is_some_and(|it| LAG_MAX < it.last_contact))
+}
+
+/// Whether a reply acknowledges a write, or comes from a server that knows a leader.
+fn shows_leader(reply: &Reply) -> bool {
+    if let Reply::Response(it) = reply {
+        return it.committed.is_some() || it.meta.is_some_and(|it| it.known_leader);
+    }
+    matches!(reply, Reply::Committed(all) if all.iter().any(Result::is_ok))
 }
 
 /// The best server for a call that is not among those `tried`, and its address.
@@ -518,6 +531,7 @@ impl Origin {
             | Self::Claim(_)
             | Self::Checkup(..)
             | Self::Meeting(_)
+            | Self::Namesake
             | Self::Move(..)
             | Self::Comparison(..)
             | Self::Notice

@@ -143,7 +143,7 @@ impl Call {
                 Some(node) => ("Meet a client agent", Agents, Node(&**node)),
                 None => ("Meet a server", Servers, Servers),
             },
-            Self::Compare(_) => ("Compare", Servers, Servers),
+            Self::Hash(_) => ("Hash", Servers, Servers),
             Self::GossipKeys(..) => ("GossipKeys", Servers, Servers),
             Self::ClusterKey => ("ClusterKey", Servers, Servers),
         };

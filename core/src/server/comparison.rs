@@ -1,9 +1,9 @@
 //! The servers compare a hash of their states, which shows a difference of any cause.
 //!
 //! ```text
-//!   leader ── Compare(index) ──> each server      hash your state when you have applied this entry
-//!   server ── Compared ──> leader                 the hash
-//!   leader ── Compare(verdict) ──> a server       most voters have another hash: halt
+//!   leader ── HashRequest ──> each server    hash your state when you have applied this entry
+//!   server ── HashReply ────> leader         the hash
+//!   leader ── HashRequest ──> a server       most voters have another hash: halt
 //! ```
 //!
 //! The leader names the end of its log. No server has applied more, and the call travels with the entries, so it arrives
@@ -31,7 +31,7 @@ use crate::rpc::{Call, IncomingId, Reply, RpcError};
 
 /// A leader's question for the hash of a state, or its verdict on the answer.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
-pub struct Comparison {
+pub struct HashRequest {
     #[n(0)]
     cluster: ClusterId,
     #[n(1)]
@@ -43,12 +43,12 @@ pub struct Comparison {
     index: Index,
     /// The server that has given this answer has to halt.
     #[n(4)]
-    refuted: Option<Compared>,
+    refuted: Option<HashReply>,
 }
 
 /// The answer of a server.
 #[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
-pub struct Compared {
+pub struct HashReply {
     /// The last entry that it had applied.
     #[n(0)]
     applied: Index,
@@ -66,12 +66,12 @@ pub struct HashJob {
 
 /// The result of a [`HashJob`].
 #[derive(Debug)]
-pub struct StateHash(Compared);
+pub struct StateHash(HashReply);
 
 impl HashJob {
     /// O(size).
     pub fn run(self) -> StateHash {
-        StateHash(Compared { applied: self.index, hash: Some(self.state.to_backup().digest()) })
+        StateHash(HashReply { applied: self.index, hash: Some(self.state.to_backup().digest()) })
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Comparisons {
     question: Option<(Index, Option<IncomingId>)>,
     job: Option<HashJob>,
     /// The last answer to a leader.
-    answer: Option<Compared>,
+    answer: Option<HashReply>,
     /// The current comparison of this leader.
     round: Option<Round>,
 }
@@ -104,7 +104,7 @@ impl Comparisons {
         let (now, raft) = (cx.now(), consensus.raft());
         let (term, index) = (raft.term(), raft.last().index);
         self.round.take_if(|it| it.term != term || !consensus.leads());
-        if !consensus.leads() || raft.configuration().members().nth(1).is_none() || bug!(I17) {
+        if !consensus.leads() || !consensus.has_peers() || bug!(I17) {
             return;
         }
         let (hashes, groups) = (BTreeMap::new(), Vec::new());
@@ -121,20 +121,20 @@ impl Comparisons {
         round.hashes.clear();
         (round.index, round.ends_at) = (index, now + interval(replica.view()));
         for id in raft.configuration().members().filter(|it| *it != raft.id()) {
-            let call = comparison(consensus, id, index, None);
+            let call = request(consensus, id, index, None);
             cx.call(call, Target::Server(id), Origin::Comparison(id, index), round.ends_at);
         }
         self.ask(cx, replica, index, None);
     }
 
-    /// Executes a [`Call::Compare`]. Returns why this server has to halt.
+    /// Executes a [`Call::Hash`]. Returns why this server has to halt.
     pub(super) fn on_call(
         &mut self,
         cx: &mut Cx,
         consensus: &Consensus,
         replica: &Replica,
         id: IncomingId,
-        call: &Comparison,
+        call: &HashRequest,
     ) -> Option<Reason> {
         let raft = consensus.raft();
         let is_from_leader = (Some(call.cluster), call.term) == (consensus.cluster(), raft.term());
@@ -146,13 +146,13 @@ impl Comparisons {
             self.ask(cx, replica, call.index, Some(id));
             return None;
         };
-        cx.push(Output::Respond { to: id, result: Ok(Reply::Compared(refuted)) });
+        cx.push(Output::Respond { to: id, result: Ok(Reply::Hash(refuted)) });
         let reason = if refuted.hash.is_some() { Reason::State } else { Reason::Log };
         (self.answer == Some(refuted)).then_some(reason)
     }
 
     fn ask(&mut self, cx: &mut Cx, replica: &Replica, index: Index, call: Option<IncomingId>) {
-        let late = Compared { applied: replica.applied(), hash: None };
+        let late = HashReply { applied: replica.applied(), hash: None };
         self.answer(cx, late);
         self.question = Some((index, call));
         if index < replica.applied() {
@@ -162,10 +162,10 @@ impl Comparisons {
     }
 
     /// Answers the open question, if there is one.
-    fn answer(&mut self, cx: &mut Cx, answer: Compared) {
+    fn answer(&mut self, cx: &mut Cx, answer: HashReply) {
         if let Some((_, Some(to))) = self.question.take() {
             self.answer = Some(answer);
-            cx.push(Output::Respond { to, result: Ok(Reply::Compared(answer)) });
+            cx.push(Output::Respond { to, result: Ok(Reply::Hash(answer)) });
         }
     }
 
@@ -203,7 +203,7 @@ impl Comparisons {
         consensus: &Consensus,
         from: ServerId,
         index: Index,
-        answer: Compared,
+        answer: HashReply,
     ) -> Option<Reason> {
         let raft = consensus.raft();
         let is_current =
@@ -227,7 +227,7 @@ impl Comparisons {
         };
         round.groups.clear();
         for (&id, &hash) in round.hashes.iter().filter(|it| *it.1 != agreed && *it.0 != raft.id()) {
-            refute(cx, consensus, id, Compared { applied: index, hash: Some(hash) });
+            refute(cx, consensus, id, HashReply { applied: index, hash: Some(hash) });
         }
         round.hashes.get(&raft.id()).filter(|it| **it != agreed).map(|_| Reason::State)
     }
@@ -251,19 +251,14 @@ impl Comparisons {
     }
 }
 
-fn comparison(
-    consensus: &Consensus,
-    to: ServerId,
-    index: Index,
-    refuted: Option<Compared>,
-) -> Call {
+fn request(consensus: &Consensus, to: ServerId, index: Index, refuted: Option<HashReply>) -> Call {
     let (cluster, term) = (consensus.cluster().unwrap_or_default(), consensus.raft().term());
-    Call::Compare(Box::new(Comparison { cluster, term, to, index, refuted }))
+    Call::Hash(Box::new(HashRequest { cluster, term, to, index, refuted }))
 }
 
 /// Tells a server that its answer is wrong. If that is lost, the next comparison repeats it.
-fn refute(cx: &mut Cx, consensus: &Consensus, to: ServerId, answer: Compared) {
-    let call = comparison(consensus, to, answer.applied, Some(answer));
+fn refute(cx: &mut Cx, consensus: &Consensus, to: ServerId, answer: HashReply) {
+    let call = request(consensus, to, answer.applied, Some(answer));
     cx.call(call, Target::Server(to), Origin::Notice, cx.now() + INTERVAL_MIN);
 }
 

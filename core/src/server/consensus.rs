@@ -340,6 +340,17 @@ impl Consensus {
         self.admitted.or_else(|| self.raft.configuration().cluster())
     }
 
+    /// Whether the configuration has another server, whose log or state could contradict this one's.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.raft.configuration().members().nth(1).is_some()
+    }
+
+    /// Whether a member has answered this leader within this time.
+    pub(crate) fn has_answered(&self, now: Instant, id: ServerId, within: Duration) -> bool {
+        let is_recent = |at| now < at + within;
+        self.raft.peers().iter().any(|it| it.id == id && it.contact.is_some_and(is_recent))
+    }
+
     /// The number of recoveries that have led to that cluster. `None` while the configuration does not show it.
     pub(crate) fn recoveries(&self) -> Option<usize> {
         let (last, former) = self.raft.configuration().clusters.split_last()?;

@@ -167,9 +167,10 @@ impl Discovery {
 fn addresses_to_remind(cx: &Cx, consensus: &Consensus) -> Vec<SocketAddr> {
     let raft = consensus.raft();
     if consensus.leads() {
-        let is_recent = |at| cx.now() < at + raft.config().election_timeout.min(JOIN_INTERVAL);
-        let silent = raft.peers().into_iter().filter(|it| !it.contact.is_some_and(is_recent));
-        return silent.filter_map(|it| cx.directory.address(it.id)?.parse().ok()).collect();
+        let within = raft.config().election_timeout.min(JOIN_INTERVAL);
+        let peers = raft.peers().into_iter().map(|it| it.id);
+        let silent = peers.filter(|it| !consensus.has_answered(cx.now(), *it, within));
+        return silent.filter_map(|it| cx.directory.address(it)?.parse().ok()).collect();
     }
     let silence = cx.now().since(raft.leader_contact().unwrap_or_default());
     if raft.leader().is_some() || silence < raft.config().election_timeout * 4 {

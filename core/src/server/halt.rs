@@ -11,7 +11,6 @@ use std::str::FromStr;
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, LogId, Term};
-use tribune_raft as raft;
 
 use super::consensus::Consensus;
 use crate::cx::Cx;
@@ -57,8 +56,9 @@ impl Halt {
         let compacted_terms: Vec<_> =
             files.list(cx, TERMS).into_iter().map(|Line(id)| id).collect();
         let now = Term(cx.wall().0);
+        let has_peers = consensus.has_peers();
         consensus.update(cx, |raft, _| {
-            if has_peers(raft) {
+            if has_peers {
                 raft.assume_unused(now);
             }
             raft.assume_committed(committed.unwrap_or_default());
@@ -134,7 +134,7 @@ impl Halt {
     /// Writes the ids that have changed.
     pub(super) fn save_ids(&mut self, cx: &Cx, consensus: &Consensus, local: &mut LocalSync) {
         let raft = consensus.raft();
-        if !has_peers(raft) || consensus.is_disk_full() {
+        if !consensus.has_peers() || consensus.is_disk_full() {
             return;
         }
         let mut files = Vec::new();
@@ -154,11 +154,6 @@ impl Halt {
     pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
         self.halted.map(|it| it.0.finding(&cx.config().name))
     }
-}
-
-/// A single server has no other log that could contradict its own.
-fn has_peers(raft: &raft::Node) -> bool {
-    raft.configuration().members().nth(1).is_some()
 }
 
 impl Reason {

@@ -4,7 +4,7 @@ use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 
 use super::Server;
-use super::comparison::{Comparison, HashJob, StateHash};
+use super::comparison::{HashJob, HashRequest, StateHash};
 use super::halt::Reason;
 use crate::cx::Cx;
 use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
@@ -44,7 +44,7 @@ impl Server {
         cx: &mut Cx,
         local: &mut LocalSync,
         id: IncomingId,
-        call: &Comparison,
+        call: &HashRequest,
     ) {
         let reason = self.comparisons.on_call(cx, &self.consensus, &self.replica, id, call);
         self.halt_for(cx, local, reason);
@@ -58,7 +58,7 @@ impl Server {
         index: Index,
         result: Result<Reply, RpcError>,
     ) {
-        if let Ok(Reply::Compared(answer)) = result {
+        if let Ok(Reply::Hash(answer)) = result {
             let reason = self.comparisons.on_answer(cx, &self.consensus, from, index, answer);
             self.halt_for(cx, local, reason);
         }

@@ -24,6 +24,8 @@ use tribune_state::{
     Autopilot as Settings, Entry, Format, Permit, autopilot as settings, history, kv_history, mesh,
 };
 
+use self::configuration::ServerChanges;
+pub(super) use self::configuration::stop_if_replaced;
 use super::consensus::{Consensus, LeaderClock};
 use super::contact::GossipContact;
 use super::discovery::REPAIR_TAG;
@@ -41,7 +43,6 @@ use acl::AclDuties;
 pub(super) use autopilot::ServerObservation;
 use autopilot::{Autopilot, Decision};
 use catalog::CatalogSync;
-use configuration::ServerChanges;
 use expiry::Expiry;
 use health::Health;
 use kv_replication::KvReplication;
@@ -356,4 +357,4 @@ fn add_pool_view(servers: &mut [ServerObservation], membership: &Membership) {
 }
 
 /// How long a server may take to describe itself.
-const REPLY_MAX: Duration = Duration::from_secs(5);
+pub(super) const REPLY_MAX: Duration = Duration::from_secs(5);

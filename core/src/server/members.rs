@@ -1,5 +1,7 @@
 //! The server's part in the pool of its datacenter.
 
+use std::net::SocketAddr;
+
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::keyring::KeyringResult;
 use tribune_base::id::ServerId;
@@ -8,16 +10,18 @@ use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Server;
 use super::discovery::{self, Discovery};
-use super::leadership::Leadership;
+use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
 use super::moves;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::identity::generation::separate_recoveries;
+use crate::identity::generation::{incomplete_recovery, separate_recoveries};
 use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
 use crate::pool_kind::PoolKind;
 use crate::problems::TokenStatus;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, ServerIdentity};
 
 impl Server {
     /// Announces in the member tags what has changed about this server.
@@ -25,8 +29,7 @@ impl Server {
         if let Some(event) = cx.formats.follow(self.replica.view().format()) {
             cx.event(Event::Format(event));
         }
-        self.is_comparison_due |=
-            self.discovery.share_configuration(cx, membership, &self.consensus);
+        self.is_review_due |= self.discovery.share_configuration(cx, membership, &self.consensus);
         self.discovery.announce(cx, membership, &self.consensus, is_leaving);
     }
 
@@ -45,7 +48,7 @@ impl Server {
         event: &MemberEvent,
     ) {
         let id = ServerId::from(event.member.id);
-        self.is_comparison_due |= self.consensus.cluster().is_none();
+        self.is_review_due |= self.consensus.cluster().is_none();
         match event.change {
             Change::Join | Change::Update if needs_confirmation(cx, &event.member) => {}
             Change::Join | Change::Update => self.discover(cx, membership, &event.member),
@@ -71,31 +74,55 @@ impl Server {
         self.lead(cx, membership, |it, leader| it.on_member(leader, member, Change::Update));
     }
 
+    /// The pool has refused another agent under this name. That may be a replaced server, to which other members have
+    /// granted the name while its successor was down.
+    pub(crate) fn on_namesake(&self, cx: &mut Cx, name: &str, address: SocketAddr) {
+        let is_server =
+            name == cx.config().name || cx.directory.own_servers().any(|it| it.1.name() == name);
+        if self.consensus.leads() && is_server {
+            let deadline = cx.now() + REPLY_MAX;
+            cx.call(Call::Identify, Target::Address(address), Origin::Namesake, deadline);
+        }
+    }
+
+    /// That agent is a server, and has described itself.
+    pub(super) fn on_namesake_identity(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        ServerIdentity { name, id, addr, tags, .. }: ServerIdentity,
+    ) {
+        if let Some(holder) = membership.lan().member(&name) {
+            let namesake = Member { id, addr, tags, ..holder.clone() };
+            self.lead(cx, membership, |_, leader| stop_if_replaced(leader, &namesake));
+        }
+    }
+
     /// A member is alive, and may be a server.
     fn discover(&mut self, cx: &mut Cx, membership: &mut Membership, member: &Member) {
         let successor = moves::successor(self.raft(), self.replica.view(), member);
         if let Some(id) = successor.and_then(|it| it.id).filter(|_| self.is_recent(cx)) {
             // The pool has given the name away, because its holder has not answered.
             cx.directory.mark_failed(cx.now(), id.into());
-            self.is_comparison_due = true;
+            self.is_review_due = true;
         } else if Discovery::on_member(cx, &self.consensus, member) {
             let format = self.replica.view().format();
             if ServerTags::of(member).is_some_and(|it| it.format < format) {
                 cx.event(Event::OutdatedServer { name: member.name.to_string(), format });
             }
-            self.is_comparison_due = true;
+            self.is_review_due = true;
         }
         membership.on_servers_changed(cx.now());
     }
 
     /// Decides about the servers in the directory, which has all news of the pool. Returns whether that was due.
-    pub(crate) fn compare_servers(
+    pub(crate) fn review_servers(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
         local: &mut LocalSync,
     ) -> bool {
-        let is_due = std::mem::take(&mut self.is_comparison_due);
+        let is_due = std::mem::take(&mut self.is_review_due);
         if is_due {
             self.halt.compare_generations(cx, &mut self.consensus, local);
             self.moves.check(cx, self.consensus.raft());
@@ -127,7 +154,7 @@ impl Server {
     /// The problems that only the components of this server know.
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
         let mut findings = self.moves.findings(cx);
-        findings.extend(self.separate_recovery(cx, membership));
+        findings.extend(self.recovery_finding(cx, membership));
         findings
             .extend(self.halt.finding(cx).or_else(|| self.contact.finding(cx, &self.consensus)));
         findings.extend(self.bootstrap.finding(cx));
@@ -139,19 +166,23 @@ impl Server {
         findings
     }
 
-    /// That a server is alive whose cluster is neither an earlier nor a later generation of this one. The two refuse each
-    /// other's calls, so only gossip shows that.
-    fn separate_recovery(&self, cx: &Cx, membership: &Membership) -> Option<Finding> {
+    /// That a server is alive which refuses the calls of this one because of a recovery. Only gossip shows that.
+    fn recovery_finding(&self, cx: &Cx, membership: &Membership) -> Option<Finding> {
         let (own, recoveries) =
             (&self.raft().configuration().clusters, self.consensus.recoveries()?);
-        let is_recovering = self.raft().is_recovering();
+        let (node, is_recovering) = (&cx.config().name, self.raft().is_recovering());
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
-            if let Some(tags) = ServerTags::of(member)
-                && tags.origin == cx.origin
-                && tags.cluster.is_some_and(|it| !own.contains(&it))
+            let Some(tags) = ServerTags::of(member).filter(|it| it.origin == cx.origin) else {
+                continue;
+            };
+            if is_recovering && self.consensus.is_behind_recovery(member.id.into(), &tags) {
+                return Some(incomplete_recovery(node, &member.name));
+            }
+            // Its cluster is neither an earlier nor a later generation of this one.
+            if tags.cluster.is_some_and(|it| !own.contains(&it))
                 && tags.recoveries.map_or(is_recovering, |it| it <= recoveries)
             {
-                return Some(separate_recoveries(&cx.config().name, &member.name));
+                return Some(separate_recoveries(node, &member.name));
             }
         }
         None

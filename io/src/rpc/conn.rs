@@ -113,6 +113,8 @@ impl<N: Net> Conn<N> {
                 Ok(Session { stream, incoming, remote }) => {
                     (failures, self.knows_peer, self.connected_at) = (0, true, Instant::now());
                     self.answers_probes.store(remote.preamble.answers_probes(), Ordering::Relaxed);
+                    let clusters = remote.preamble.clusters.clone();
+                    self.rpc.handshakes().insert(Arc::clone(&self.address), clusters);
                     let (mut duplex, rpc) = (Duplex::new(stream, incoming), self.rpc.clone());
                     match self.carry(&mut duplex, &remote, rpc.outdated(&remote)).await {
                         Ended::Done => {

@@ -77,9 +77,9 @@ mod strangers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -115,6 +115,9 @@ pub(crate) trait Protect: std::fmt::Debug + Send + Sync {
     fn peer_refused(&self, address: &str, reason: &str);
 }
 
+/// By the address of a peer, the ids that its cluster has had.
+type Handshakes = BTreeMap<Arc<str>, Vec<ClusterId>>;
+
 #[derive(Debug)]
 struct Shared {
     own_preamble: OwnPreamble,
@@ -125,6 +128,8 @@ struct Shared {
     enrollments: OnceLock<Enrollments>,
     protection: OnceLock<Arc<dyn Protect>>,
     refusals: refusal::Refusals,
+    /// The clusters that peers have named in the handshakes of outgoing connections, until the agent gets them.
+    handshakes: Mutex<Handshakes>,
     /// Whether connections probe a server that owes an answer.
     probes: AtomicBool,
     /// Whether the servers have so few agents that each can send frequent keepalives.
@@ -146,6 +151,7 @@ impl Rpc {
             enrollments,
             protection,
             refusals,
+            handshakes: Mutex::default(),
             probes: AtomicBool::new(false),
             is_pool_small: AtomicBool::new(false),
         }))
@@ -211,6 +217,15 @@ impl Rpc {
     /// Sets the clusters that this agent expects. Servers of other ones get none of its requests.
     pub(crate) fn set_origins(&self, origins: tribune_core::rpc::Origins) {
         self.0.own_preamble.origins.store(Arc::new(origins));
+    }
+
+    /// Returns the clusters that peers have named since the last call.
+    pub(crate) fn take_handshakes(&self) -> Handshakes {
+        std::mem::take(&mut self.handshakes())
+    }
+
+    fn handshakes(&self) -> MutexGuard<'_, Handshakes> {
+        self.0.handshakes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the counters of dropped messages and refused connections.

@@ -460,6 +460,11 @@ impl Network {
     fn call(&mut self, from: usize, address: SocketAddr, id: IncomingId, call: rpc::Call) {
         let Some(to) = number_of(address).filter(|it| self.is_linked(from, *it)) else { return };
         self.calls.insert(id, (from, to));
+        if let Some(clusters) = self.machines[to].agent().map(|it| it.clusters().to_vec())
+            && let Some(caller) = &mut self.machines[from].process
+        {
+            caller.agent.on_handshake(&address.to_string(), &clusters);
+        }
         let is_related = self.kinship(from, to).is_some_and(|it| call.kinship() <= it);
         if is_related && address.port() != 0 && self.peer(to).is_in(&call.route().recipients) {
             self.send(from, address, Input::Call { id, peer: self.peer(from), call });

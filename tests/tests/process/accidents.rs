@@ -116,14 +116,27 @@ fn expect_no_problem(agent: &Agent) {
 
 /// Restarts a server with a `peers.json` that lists only itself, and waits until it leads.
 fn recover_from(server: &mut Agent) {
+    let peers = peers_file(std::slice::from_ref(server));
+    start_recovery(server, &peers);
+    server.wait_until_ready();
+}
+
+/// The content of a `peers.json` that lists these servers.
+fn peers_file(servers: &[Agent]) -> String {
+    let peer = |server: &Agent| {
+        let id = fs::read_to_string(server.data().join("node-id")).unwrap();
+        serde_json::json!({ "id": id.trim(), "address": server.server })
+    };
+    serde_json::Value::from_iter(servers.iter().map(peer)).to_string()
+}
+
+/// Starts a server again, with this `peers.json`.
+fn start_recovery(server: &mut Agent, peers: &str) {
     if server.is_running() {
         server.kill();
     }
-    let id = fs::read_to_string(server.data().join("node-id")).unwrap();
-    let peers = format!(r#"[{{"id": "{}", "address": "{}"}}]"#, id.trim(), server.server);
     fs::write(server.data().join("raft/peers.json"), peers).unwrap();
     server.spawn();
-    server.wait_until_ready();
 }
 
 fn restart(agent: &mut Agent) {

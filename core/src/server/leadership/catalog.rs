@@ -243,41 +243,24 @@ impl CatalogSync {
             let is_first = !self.unknown.contains_key(&name);
             let since = *self.unknown.entry(name.clone()).or_insert(now);
             let agent = AbsentAgent::of(leader, &name);
-            let probed = agent.as_ref().and_then(|it| it.gossip);
-            let is_expected = agent.as_ref().is_some_and(|it| !it.is_restored);
-            let failed_at =
-                since + if is_expected { ABSENT_MAX } else { UNKNOWN_MAX }.min(reconnect);
+            let failed_at = since + AbsentAgent::grace(agent.as_ref()).min(reconnect);
             if now < failed_at {
                 self.next = self.next.min(failed_at);
-                leader.membership.join_members(now, Vec::from_iter(probed.filter(|_| is_first)));
+                let gossip = agent.and_then(|it| it.gossip).filter(|_| is_first);
+                leader.membership.join_members(now, Vec::from_iter(gossip));
                 continue;
             }
             if !self.believes_silence(leader) {
                 continue;
             }
-            if let Some(AbsentAgent { id, ip, gossip, .. }) = agent {
-                leader.membership.add_failed(
-                    leader.cx,
-                    &name,
-                    id,
-                    gossip.unwrap_or_else(|| (ip, 0).into()),
-                );
+            if let Some(agent) = agent {
+                agent.add_as_failed(leader, &name);
                 has_added = true;
             }
             if since + reconnect <= now {
                 self.propose(leader, deregister(name));
             } else if since + UNKNOWN_MAX <= now && status == Status::Passing {
-                let checks = vec![serf_health(&name, false)];
-                let datacenter = leader.cx.config().datacenter.clone();
-                let (node, skip_node_update) = (name, true);
-                let failure = Registration {
-                    node,
-                    datacenter,
-                    checks,
-                    skip_node_update,
-                    ..Registration::default()
-                };
-                self.propose(leader, Command::from(failure));
+                self.propose(leader, failure_by_name(name, &leader.cx.config().datacenter));
             }
         }
         if has_added {
@@ -309,6 +292,16 @@ impl AbsentAgent {
         let is_restored = node.create <= state.restored_at();
         let gossip = (!is_restored && ip != own.ip()).then(|| (ip, own.port()).into());
         Some(Self { id, ip, is_restored, gossip })
+    }
+
+    /// How long a node may be missing in the pool. `None`: it is no client agent.
+    fn grace(agent: Option<&Self>) -> Duration {
+        if agent.is_some_and(|it| !it.is_restored) { ABSENT_MAX } else { UNKNOWN_MAX }
+    }
+
+    fn add_as_failed(&self, leader: &mut LeaderContext<'_>, name: &str) {
+        let address = self.gossip.unwrap_or_else(|| (self.ip, 0).into());
+        leader.membership.add_failed(leader.cx, name, self.id, address);
     }
 }
 
@@ -402,6 +395,17 @@ fn failure(node: &Node, datacenter: &str) -> Command {
     })
 }
 
+/// The same for a node that is not in the pool.
+fn failure_by_name(node: String, datacenter: &str) -> Command {
+    Command::from(Registration {
+        checks: vec![serf_health(&node, false)],
+        node,
+        datacenter: datacenter.to_owned(),
+        skip_node_update: true,
+        ..Registration::default()
+    })
+}
+
 /// The same for a node whose name another member has taken. `None` if the catalog has it.
 fn failure_if_passing(leader: &LeaderContext<'_>, node: &Node) -> Option<Entry> {
     let is_passing =
@@ -415,10 +419,9 @@ fn failure_of_successor(
     node: &Node,
     replaced: &Member,
 ) -> Option<Entry> {
-    let raft = leader.consensus.raft();
-    let peer = raft.peers().into_iter().find(|it| node.id == Some(it.id.into()))?;
-    let answers =
-        peer.contact.is_some_and(|at| leader.cx.now() < at + raft.config().election_timeout);
+    let (id, raft) = (node.id?.into(), leader.consensus.raft());
+    let answers = id == raft.id()
+        || leader.consensus.has_answered(leader.cx.now(), id, raft.config().election_timeout);
     if answers || matches!(replaced.status, MemberStatus::Alive | MemberStatus::Leaving) {
         return None;
     }

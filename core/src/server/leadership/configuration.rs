@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tribune_base::bug;
 use tribune_base::id::{NodeId, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::Status;
-use tribune_raft::{Change, PeerStatus};
+use tribune_gossip::{Member, Status};
+use tribune_raft::Change;
 
 use super::LeaderContext;
 use crate::identity::Meeting;
@@ -117,12 +117,11 @@ impl ServerChanges {
     /// from before it got one, and it may only be slow. So the leader asks it.
     fn may_have_lost_log(&self, leader: &LeaderContext<'_>, id: ServerId) -> bool {
         let raft = leader.consensus.raft();
-        let is_silent = |it: &PeerStatus| {
-            let contact = it.contact.unwrap_or_default().max(self.established_at);
-            contact + raft.config().election_timeout.min(SILENCE_MAX) <= leader.cx.now()
-        };
+        let (now, silence) = (leader.cx.now(), raft.config().election_timeout.min(SILENCE_MAX));
         leader.cx.directory.get(id).is_some_and(|it| it.is_alive() && it.tags().fresh)
-            && raft.peers().iter().any(|it| it.id == id && is_silent(it))
+            && raft.configuration().is_member(id)
+            && self.established_at + silence <= now
+            && !leader.consensus.has_answered(now, id, silence)
             && !has_promised_nothing(leader, id)
     }
 
@@ -155,22 +154,23 @@ impl ServerChanges {
 /// Tells the servers to stop that have taken their names back from their successors. Otherwise they would keep them in
 /// the pools of client agents.
 fn stop_replaced_servers(leader: &mut LeaderContext<'_>) {
-    let (raft, state) = (leader.consensus.raft(), leader.replica.view());
-    for id in raft.configuration().members() {
-        if let Some(node) = state.all().resolve_node(&NodeId::from(id).to_string())
+    for id in Vec::from_iter(leader.consensus.raft().configuration().members()) {
+        if let Some(node) = leader.replica.view().all().resolve_node(&NodeId::from(id).to_string())
             && let Some(member) = leader.membership.lan().member(&node.name)
             && member.status == Status::Alive
-            && successor(raft, state, member).is_some()
         {
-            let call =
-                Call::Meet(Box::new(Meeting::for_replaced(member.id, &member.name, raft.term())));
-            leader.cx.call(
-                call,
-                Target::Address(member.addr),
-                Origin::Notice,
-                leader.cx.now() + SILENCE_MAX * 2,
-            );
+            stop_if_replaced(leader, &member.clone());
         }
+    }
+}
+
+/// Tells a server to stop if a voter has replaced it under its name.
+pub(in crate::server) fn stop_if_replaced(leader: &mut LeaderContext<'_>, server: &Member) {
+    let raft = leader.consensus.raft();
+    if successor(raft, leader.replica.view(), server).is_some() {
+        let order = Meeting::for_replaced(server.id, &server.name, raft.term());
+        let (target, deadline) = (Target::Address(server.addr), leader.cx.now() + SILENCE_MAX * 2);
+        leader.cx.call(Call::Meet(Box::new(order)), target, Origin::Notice, deadline);
     }
 }
 

@@ -5,8 +5,8 @@ use std::fs;
 use tribune_tests::agent::{Agent, eventually};
 
 use super::{
-    FAILED, expect_keys, expect_no_problem, finding, has_key, has_service, prepare_lone_server,
-    recover_from, restart, start, status, write_keys,
+    FAILED, expect_keys, expect_no_problem, finding, has_key, has_service, peers_file,
+    prepare_lone_server, recover_from, restart, start, start_recovery, status, write_keys,
 };
 
 #[test]
@@ -16,8 +16,6 @@ fn lost_servers_that_return_after_a_recovery_get_no_writes_and_halt() {
     all.servers[1..].iter_mut().for_each(Agent::kill);
     recover_from(&mut all.servers[0]);
     write_keys(&all.client, "recovered");
-    let generation = all.client.data().join("identity/generation");
-    eventually("gossip has told the client agent", || generation.exists());
 
     // Without the survivor, the lost servers cannot know of the recovery.
     all.servers[0].kill();
@@ -72,6 +70,41 @@ fn two_separate_recoveries_are_a_split_cluster_until_one_is_given_up() {
     all.client.run(&["join", &token, &address]);
     expect_keys(&all.client, "second");
     expect_no_problem(&all.client);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_recovery_names_the_survivor_that_lacks_its_file() {
+    let mut all = start();
+    all.servers.iter_mut().for_each(Agent::kill);
+    let peers = peers_file(&all.servers[..2]);
+    start_recovery(&mut all.servers[0], &peers);
+    all.servers[1].spawn();
+    assert!(finding(&all.servers[0], "recovery_incomplete").contains("lists n2"));
+
+    start_recovery(&mut all.servers[1], &peers);
+    write_keys(&all.client, "recovered");
+    assert!(has_key(&all.client));
+    expect_no_problem(&all.client);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_recovery_that_lists_two_separately_recovered_servers_is_a_split_cluster() {
+    let mut all = start();
+    all.servers.iter_mut().for_each(Agent::kill);
+    for server in &mut all.servers[..2] {
+        recover_from(server);
+        write_keys(server, &server.lan.port().to_string());
+        server.kill();
+    }
+    let peers = peers_file(&all.servers[..2]);
+    for server in &mut all.servers[..2] {
+        start_recovery(server, &peers);
+    }
+    for server in &all.servers[..2] {
+        assert!(finding(server, "split_cluster").contains("separate recoveries"));
+    }
 }
 
 #[test]

@@ -143,10 +143,15 @@ fn a_replaced_server_does_not_take_its_name_back_while_its_successor_restarts() 
     all.wait_for_voters(3);
     let peers = all.servers[leader].get("/v1/status/peers").json();
 
-    all.servers[new].kill();
-    all.servers[old].spawn();
-    assert_eq!(all.servers[old].wait(), Some(1));
-    all.servers[old].expect_log("another server has replaced it");
+    // The leader's pool first refuses the name, and then grants it.
+    for _ in 0..2 {
+        all.servers[old].spawn();
+        assert_eq!(all.servers[old].wait(), Some(1));
+        all.servers[old].expect_log("another server has replaced it");
+        if all.servers[new].is_running() {
+            all.servers[new].kill();
+        }
+    }
     all.servers[new].spawn();
     all.wait_until_ready();
     eventually("the client agent knows the successor", || {

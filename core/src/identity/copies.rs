@@ -323,10 +323,22 @@ impl Copies {
 impl Run {
     /// A process of release 0.2.0 compares only the ages, so both have to.
     fn yields_to(&self, other: &Self) -> bool {
-        match self.incarnation.zip(other.incarnation).filter(|_| !bug!(I09)) {
+        let both = self.incarnation_against(other).zip(other.incarnation_against(self));
+        match both.filter(|_| !bug!(I09)) {
             Some((own, theirs)) => (own, self.age) < (theirs, other.age),
             None => self.age < other.age,
         }
+    }
+
+    /// After a move, a lone voter leaves its newest entries out of its incarnation. A copy of its disk has those too.
+    fn incarnation_against(&self, other: &Self) -> Option<Incarnation> {
+        if let Some(Incarnation::Server { is_configured, .. }) = self.incarnation
+            && let (Some(own), Some(theirs)) = (&self.lineage, &other.lineage)
+            && theirs.descends_from(own)
+        {
+            return Some(Incarnation::Server { last: own.last, is_configured });
+        }
+        self.incarnation
     }
 
     fn is_rival_of(&self, other: &Self) -> bool {
@@ -363,3 +375,30 @@ const QUESTIONS_MAX: usize = 8;
 
 /// How long the diagnosis shows a copy.
 const MEMORY: Duration = Duration::from_mins(5);
+
+#[test]
+fn a_lone_voter_that_has_just_moved_yields_to_its_original_and_not_to_its_copy() {
+    use tribune_base::id::{Index, LogId, NodeId};
+
+    let run = |at_start, last, age_ms: Option<u64>, addresses: &[&str]| {
+        let [at_start, last] = [at_start, last].map(|it| LogId::new(Term(1), Index(it)));
+        let addresses = addresses.iter().map(|it| (*it).to_owned()).collect();
+        Run {
+            id: NodeId::default(),
+            name: String::new(),
+            address: SocketAddr::from(([10, 0, 0, 1], 8301)),
+            cluster: None,
+            nonce: 0,
+            age: age_ms.map(Duration::from_millis),
+            seen: None,
+            incarnation: Some(Incarnation::Server { last: at_start, is_configured: false }),
+            lineage: Some(Lineage { last, addresses, is_durable: true }),
+            is_stopping: false,
+        }
+    };
+    let original = run(10, 10, Some(9_000), &["a"]);
+    let moved = run(10, 15, Some(900), &["a", "b"]);
+    let copy = run(15, 15, None, &["a", "b", "c"]);
+    assert!(moved.yields_to(&original) && !original.yields_to(&moved));
+    assert!(copy.yields_to(&moved) && !moved.yields_to(&copy));
+}

@@ -43,6 +43,14 @@ pub(crate) struct Lineage {
     pub(crate) is_durable: bool,
 }
 
+impl Lineage {
+    /// Whether this disk has run at all addresses of `other`, and at a further one.
+    pub(crate) fn descends_from(&self, other: &Self) -> bool {
+        other.addresses.len() < self.addresses.len()
+            && other.addresses.iter().all(|it| self.addresses.contains(it))
+    }
+}
+
 /// The moves of this server that its log may not have.
 #[derive(Debug)]
 pub(crate) struct ServerMoves {

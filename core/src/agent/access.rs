@@ -78,6 +78,7 @@ impl Agent {
             self.cx.event(Event::TokenChanged(None));
         }
         *self.cx.acl_mut() = new;
+        self.backlog.outdate();
         self.local.on_tokens_changed(&self.cx);
         if let Some(server) = &mut self.server {
             self.local.set_permissive(self.cx.acl().mode == Mode::Permissive);

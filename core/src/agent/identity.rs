@@ -12,6 +12,7 @@ use crate::input::Input;
 use crate::membership::join::Source;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
+use crate::reply::Restart;
 use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{Call, Origins, Peer, Reply, RpcError};
 
@@ -20,6 +21,15 @@ use crate::rpc::{Call, Origins, Peer, Reply, RpcError};
 pub(super) struct Backlog {
     inputs: Vec<Input>,
     results: Vec<CallResult>,
+    /// So many of the inputs have arrived before the settings of access control were last reloaded.
+    outdated: usize,
+}
+
+impl Backlog {
+    /// The settings of access control have changed, so the waiting reads have to be authorised again.
+    pub(super) const fn outdate(&mut self) {
+        self.outdated = self.inputs.len();
+    }
 }
 
 impl Agent {
@@ -81,6 +91,7 @@ impl Agent {
                 input,
                 Input::Response { .. }
                     | Input::Security(_)
+                    | Input::Request { call: crate::Call::ReloadAcl(_), .. }
                     | Input::Call { call: Call::Meet(_), .. }
             )
     }
@@ -150,6 +161,22 @@ impl Agent {
         self.copies.on_reply(&mut self.cx, &mut self.local, &own, errand, reply);
     }
 
+    fn handle_backlog(&mut self) {
+        let Backlog { inputs, results, outdated } = std::mem::take(&mut self.backlog);
+        for result in results {
+            self.on_call_result(result);
+        }
+        for (position, input) in inputs.into_iter().enumerate() {
+            if let Input::Request { id, call: crate::Call::Read { .. }, .. } = input
+                && position < outdated
+            {
+                self.cx.reply(id, Restart::Outdated);
+            } else {
+                self.handle(self.cx.now(), input);
+            }
+        }
+    }
+
     /// Passes on the events that concern identity. Returns whether the other components may go on.
     pub(super) fn settle_identity(&mut self) -> bool {
         if !self.is_acting() {
@@ -161,13 +188,7 @@ impl Agent {
                 }
             }
             if self.is_acting() {
-                let Backlog { inputs, results } = std::mem::take(&mut self.backlog);
-                for result in results {
-                    self.on_call_result(result);
-                }
-                for input in inputs {
-                    self.handle(self.cx.now(), input);
-                }
+                self.handle_backlog();
             }
         }
         while self.is_acting()

@@ -229,6 +229,20 @@ fn a_read_that_waits_for_the_leader_does_not_keep_the_permissive_mode() {
 }
 
 #[test]
+fn a_server_that_waits_for_its_former_address_does_not_keep_the_permissive_mode() {
+    let mut world = cluster();
+    let follower = world.follower();
+    world.pause(&follower);
+    let moved = world.start_copy(&follower);
+    world.configure(&moved, Settings { mode: Mode::Permissive, ..closed() });
+    let before = world.begin(&moved, "", Get, "kv/a?index=999&wait=10s", "");
+    world.configure(&moved, closed());
+    assert!(!world.agent(&moved).is_acting());
+    let after = world.begin(&moved, "", Get, "kv/a", "");
+    assert_eq!([before, after].map(|it| world.end(it).status), [403, 403]);
+}
+
+#[test]
 fn the_permissive_mode_reports_a_hidden_row_at_the_end_of_a_long_list() {
     let mut world = cluster();
     let token = world.token(r#"key_prefix "a" { policy = "read" }"#).secret;

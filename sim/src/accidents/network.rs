@@ -36,6 +36,8 @@ pub(super) struct Network {
     pub(super) halts: u64,
     /// Whether the last request of the operator has succeeded.
     pub(super) operator_result: Option<bool>,
+    /// Until then, all packets and exchanges of gossip are lost.
+    pub(super) gossip_lost_until: SimTime,
     pub(super) lines: Option<Vec<String>>,
     heap: Heap<(usize, Delivery)>,
     rng: Rng,
@@ -68,6 +70,7 @@ impl Network {
             acknowledged_count: 0,
             halts: 0,
             operator_result: None,
+            gossip_lost_until: SimTime(0),
             lines: keep.then(Vec::new),
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),
@@ -452,6 +455,13 @@ impl Network {
     }
 
     fn send(&mut self, from: usize, to: SocketAddr, input: Input) {
+        let is_gossip = matches!(
+            input,
+            Input::Packet { .. } | Input::Call { call: rpc::Call::Exchange { .. }, .. }
+        );
+        if is_gossip && self.now < self.gossip_lost_until {
+            return;
+        }
         if let Some(to) = number_of(to).filter(|it| self.is_linked(from, *it)) {
             self.heap.push(self.now + LATENCY, (to, Delivery::Input(Box::new(input))));
         }

@@ -2,6 +2,7 @@
 
 use tribune_api::plan::{Caller, Write, WriteAnswer};
 use tribune_base::id::Uuid;
+use tribune_base::time::Duration;
 use tribune_core::{Agent, Call};
 use tribune_gossip::Status;
 use tribune_state::restore::{Command, Part};
@@ -287,6 +288,9 @@ impl Datacenter {
         }
         self.end_writes(1)?;
         self.give_up_all_but(&self.machine(survivor).stored_state());
+        if self.rng.chance(1, 2) {
+            self.network.gossip_lost_until = self.network.now + Duration::from_secs(4);
+        }
         self.recover_from(survivor);
         self.servers = vec![survivor];
         for client in self.clients.clone() {

@@ -122,7 +122,11 @@ impl Pool {
             }
             StreamMessage::Sync(sync) => Ok(self.on_sync(&sync)),
             StreamMessage::Push { entries, events } => {
-                self.on_push(&entries, &events);
+                // It may end a push/pull with the former member at this address.
+                let cluster = entries.iter().find_map(|it| it.alive.identity()?.tags.origin());
+                if !(self.is_approached(from, cluster) && self.asks_first(from)) {
+                    self.on_push(&entries, &events);
+                }
                 Ok(StreamMessage::PushResponse)
             }
             StreamMessage::Ping { .. }

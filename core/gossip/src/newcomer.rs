@@ -93,3 +93,28 @@ impl Pool {
 
 /// How long a member waits for an answer from its own addresses.
 const ALONE_MAX: Duration = Duration::from_secs(10);
+
+#[test]
+fn a_new_member_ignores_the_end_of_a_push_pull_with_its_predecessor() {
+    use tribune_base::id::{NodeId, Uuid};
+
+    use crate::member::{Identity, State, Tags};
+    use crate::stream::Entry;
+
+    let address = |n: u8| SocketAddr::from(([10, 0, 0, n], 8301));
+    let pool = |n: u8, tags: Tags| {
+        let me = Identity::new(format!("n{n}"), NodeId(Uuid(n.into())), address(n), tags);
+        Pool::new(crate::Config::lan("dc1"), me, 1, Instant::START)
+    };
+    let origin = (crate::ORIGIN_TAG.into(), ClusterId(7).to_string().into());
+    let sender = pool(1, Tags::from_iter([origin]));
+    for (told, members) in [(9, 1), (1, 2)] {
+        let mut new = pool(2, Tags::default());
+        new.set_join_addresses(&[address(told)]);
+        let (alive, status_ltime) = (alive(sender.local()), sender.local().status_ltime);
+        let entry = Entry { alive, state: State::Alive, leaving: false, status_ltime, age: 0 };
+        let push = StreamMessage::Push { entries: vec![entry], events: Vec::new() };
+        new.handle_exchange(Instant::START, address(1), push.to_bytes("dc1"));
+        assert_eq!(new.members().count(), members, "told to join {}", address(told));
+    }
+}

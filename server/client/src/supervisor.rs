@@ -149,16 +149,19 @@ impl ProcessGroup {
         self.life.on_reload(signal, Instant::now());
     }
 
-    /// Waits until the program has finished its last [reload](Self::reload), during which it may drop signals.
-    pub async fn finish_reload(&mut self) {
-        while let Some(signal) = self.life.reloading()
-            && matches!(self.leader.try_wait(), Ok(None))
-        {
-            let readiness = self.readiness(signal);
-            self.life.on_readiness(readiness, Instant::now());
-            if self.life.reloading().is_some() {
-                sleep(POLL_INTERVAL).await;
+    /// Says that the program has just started, and loads its files as after a [reload](Self::reload).
+    pub fn begin_loading(&mut self) {
+        self.life.on_start(Instant::now());
+    }
+
+    /// Waits until the program has loaded its files. Until then it may drop signals, also the one to stop.
+    pub async fn finish_loading(&mut self) {
+        while matches!(self.leader.try_wait(), Ok(None)) {
+            let readiness = self.life.awaited_handler().map(|it| self.readiness(it));
+            if !self.life.is_loading(readiness, Instant::now()) {
+                return;
             }
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -2,17 +2,15 @@
 
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
-use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
 use tribune_client::program::{ending, exit_code};
 use tribune_client::supervisor::signals::Signals;
 use tribune_client::supervisor::{ProcessGroup, Signal};
 
 use crate::log::Level;
 use crate::process::{INTERRUPTED, RUN_ERROR};
-use crate::supervise::{Action, Program, Supervisor};
+use crate::supervise::{Action, Program, Reload, Supervisor};
 use crate::turns::SharedRollout;
 
 #[derive(Debug)]
@@ -31,7 +29,7 @@ pub(crate) async fn run(
     reload: &Notify,
     rollout: &SharedRollout,
 ) -> u8 {
-    let (mut started, mut unanswered, mut loaded_at) = (None, None, None);
+    let (mut started, mut unanswered) = (None, None);
     loop {
         // An order for a program that has ended would be lost, so it waits until its last process is gone.
         let takes_orders =
@@ -55,13 +53,7 @@ pub(crate) async fn run(
         if let (Some(action), Some(Started { group, .. })) = (&action, &mut started)
             && action.signals()
         {
-            if let Some(at) = loaded_at.take() {
-                sleep_until(at).await;
-            }
-            group.finish_reload().await;
-        }
-        if action.as_ref().is_some_and(Action::begins_loading) {
-            loaded_at = Some(Instant::now() + LOADING);
+            group.finish_loading().await;
         }
         match (action, started.as_mut().map(|it| &mut it.group)) {
             (Some(Action::Exit(code)), _) => return code,
@@ -69,7 +61,12 @@ pub(crate) async fn run(
             (Some(Action::Start(program)), _) => {
                 Level::Info.log(format!("starting {}", program.command.words[0]));
                 match program.command.start(program.kill_timeout) {
-                    Ok(group) => started = Some(Started { group, falls_back: None }),
+                    Ok(mut group) => {
+                        if matches!(program.reload, Reload::Signal(_)) {
+                            group.begin_loading();
+                        }
+                        started = Some(Started { group, falls_back: None });
+                    }
                     Err(error) => {
                         Level::Error.log(error);
                         return RUN_ERROR;
@@ -129,6 +126,3 @@ async fn next_end(running: &mut Option<Started>, is_unasked: bool, rollout: &Sha
         End::Exit(if is_interrupted { INTERRUPTED } else { exit_code(status) })
     }
 }
-
-/// How long a program gets no signal after its start. `HAProxy` would drop it, also the one to stop.
-const LOADING: Duration = Duration::from_secs(1);

@@ -55,11 +55,6 @@ impl Action {
     pub(crate) const fn signals(&self) -> bool {
         matches!(self, Self::Pass(_) | Self::Reload(_) | Self::Stop(..))
     }
-
-    /// Whether a program that reloads by a signal starts.
-    pub(crate) const fn begins_loading(&self) -> bool {
-        matches!(self, Self::Start(Program { reload: Reload::Signal(_), .. }))
-    }
 }
 
 #[derive(Debug)]

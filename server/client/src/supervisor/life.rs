@@ -20,12 +20,20 @@ pub(super) struct Life {
     leftover_grace: Option<Duration>,
     /// A signal that waits for its handler, until this time.
     reload: Option<(Signal, Instant)>,
-    /// The last such signal that has found its handler, and when.
-    reloading: Option<(Signal, Instant)>,
+    /// The start or reload that may still be under way.
+    loading: Option<Loading>,
     /// When a stop reaches the processes that it has spared.
     sweep_at: Option<Instant>,
     has_swept: bool,
     pub(super) was_killed: bool,
+}
+
+/// A time in which the program loads its files, and may drop signals.
+#[derive(Clone, Copy, Debug)]
+struct Loading {
+    since: Instant,
+    /// The reload signal, if it has found a handler. Only then does the handler show the end.
+    handled: Option<Signal>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -74,7 +82,7 @@ impl Life {
             deadline: None,
             leftover_grace,
             reload: None,
-            reloading: None,
+            loading: None,
             sweep_at: None,
             has_swept: false,
             was_killed: false,
@@ -85,15 +93,22 @@ impl Life {
         self.reload.map(|it| it.0)
     }
 
-    /// The signal of a reload that may still be under way.
-    pub(super) fn reloading(&self) -> Option<Signal> {
-        self.reloading.map(|it| it.0)
+    /// A program that reloads by a signal has started.
+    pub(super) const fn on_start(&mut self, now: Instant) {
+        self.loading = Some(Loading { since: now, handled: None });
     }
 
-    /// A reload has ended when the program handles its signal again.
-    pub(super) fn on_readiness(&mut self, readiness: Readiness, now: Instant) {
-        let duration = if readiness == Readiness::Ready { RELOAD_MIN } else { RELOAD_MAX };
-        self.reloading.take_if(|it| it.1 + duration <= now);
+    /// The signal whose handler returns at the end of the current reload.
+    pub(super) fn awaited_handler(&self) -> Option<Signal> {
+        self.loading?.handled
+    }
+
+    /// Whether the program may still drop signals. `readiness` is that of the [awaited handler](Self::awaited_handler).
+    pub(super) fn is_loading(&mut self, readiness: Option<Readiness>, now: Instant) -> bool {
+        let is_ready = readiness.is_none_or(|it| it == Readiness::Ready);
+        let duration = if is_ready { LOADING_MIN } else { LOADING_MAX };
+        self.loading.take_if(|it| it.since + duration <= now);
+        self.loading.is_some()
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -138,7 +153,8 @@ impl Life {
                 let idle = if self.reload.is_some() { Step::Poll } else { Step::Wait };
                 let due = self.reload.take_if(|it| readiness == Readiness::Ready || it.1 <= now);
                 let Some((signal, _)) = due else { return idle };
-                self.reloading = (readiness == Readiness::Ready).then_some((signal, now));
+                let handled = (readiness == Readiness::Ready).then_some(signal);
+                self.loading = Some(Loading { since: now, handled });
                 return Step::Tell(signal);
             }
             (Phase::Running, Census::Leftovers, _) => (Phase::Settling, SETTLING, Step::Poll),
@@ -172,11 +188,11 @@ impl Life {
 /// A program that starts would die of a signal, and `haproxy` ignores it while it reloads.
 const HANDLER_WAIT: Duration = Duration::from_secs(5);
 
-/// A program may keep its handler for a moment after the signal.
-const RELOAD_MIN: Duration = Duration::from_secs(1);
+/// `haproxy` drops signals just after its start, and keeps its handler for a moment after a reload signal.
+const LOADING_MIN: Duration = Duration::from_secs(1);
 
 /// A program may never install its handler again.
-const RELOAD_MAX: Duration = Duration::from_secs(30);
+const LOADING_MAX: Duration = Duration::from_secs(30);
 
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
@@ -224,10 +240,25 @@ mod tests {
             let (mut life, start) = (Life::new(None), Instant::now());
             life.on_reload(Signal::USR2, start);
             check(&mut life, start, &[(0, Leader(Ready), Tell(Signal::USR2))]);
-            for (second, readiness, is_reloading) in steps {
-                life.on_readiness(readiness, start + Duration::from_secs(second));
-                assert_eq!(life.reloading().is_some(), is_reloading, "at {second}");
+            assert_eq!(life.awaited_handler(), Some(Signal::USR2));
+            for (second, readiness, is_loading) in steps {
+                let now = start + Duration::from_secs(second);
+                assert_eq!(life.is_loading(Some(readiness), now), is_loading, "at {second}");
             }
+        }
+    }
+
+    #[test]
+    fn a_start_and_a_reload_without_a_handler_last_one_second() {
+        let (mut started, mut reloaded, start) = (Life::new(None), Life::new(None), Instant::now());
+        let began = start + HANDLER_WAIT;
+        started.on_start(began);
+        reloaded.on_reload(Signal::USR2, start);
+        assert_eq!(reloaded.next(Leader(Readiness::Unknown), began), Tell(Signal::USR2));
+        for mut life in [started, reloaded] {
+            assert_eq!(life.awaited_handler(), None);
+            assert!(life.is_loading(None, began + Duration::from_millis(999)));
+            assert!(!life.is_loading(None, began + Duration::from_secs(1)));
         }
     }
 

@@ -362,7 +362,10 @@ impl Node {
                 }
             }
         };
-        deadline.min(self.probe_deadline()).min(self.reads.deadline()).min(self.snapshot_due_at())
+        deadline
+            .min(self.probe_deadline())
+            .min(self.reads.deadline(self.config.election_timeout))
+            .min(self.snapshot_due_at())
     }
 
     /// The next action for the caller. `None` until the next input.

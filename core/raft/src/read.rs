@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId};
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 
 use crate::message::Message;
 use crate::node::{Node, RoleState};
@@ -52,7 +52,7 @@ struct Batch {
 /// A request of a follower to its leader.
 #[derive(Debug)]
 struct ReadRequest {
-    deadline: Instant,
+    asked_at: Instant,
     /// The index that the leader has returned.
     index: Option<Index>,
     reads: Vec<ReadId>,
@@ -70,8 +70,8 @@ impl Reads {
     }
 
     /// When the oldest request to the leader expires.
-    pub(crate) fn deadline(&self) -> Instant {
-        self.requests.values().next().map_or(Instant::NEVER, |it| it.deadline)
+    pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
+        self.requests.values().next().map_or(Instant::NEVER, |it| it.asked_at + timeout)
     }
 
     fn count(&self) -> usize {
@@ -168,8 +168,7 @@ impl Node {
     fn request_index(&mut self, leader: ServerId, reads: Vec<ReadId>, leased: bool) {
         self.reads.last_request += 1;
         let (term, batch) = (self.hard_state.term, self.reads.last_request);
-        let deadline = self.now + self.config.election_timeout;
-        self.reads.requests.insert(batch, ReadRequest { deadline, index: None, reads });
+        self.reads.requests.insert(batch, ReadRequest { asked_at: self.now, index: None, reads });
         self.send(leader, Message::ReadIndex { term, batch, leased });
     }
 
@@ -198,8 +197,7 @@ impl Node {
         };
         if let Some(leader_commit) = index {
             request.index = index;
-            let asked_at = request.deadline - self.config.election_timeout;
-            self.commit_freshness.on_leader_commit(asked_at, leader_commit, self.commit);
+            self.commit_freshness.on_leader_commit(request.asked_at, leader_commit, self.commit);
             self.answer_applied_reads();
         } else if let Some(request) = self.reads.requests.remove(&batch) {
             self.fail(request.reads);
@@ -227,9 +225,9 @@ impl Node {
             it.index.is_some_and(|index| index <= commit || bug!(R36))
         };
         let ready = self.reads.requests.extract_if(.., is_ready);
-        for (_, ReadRequest { index, reads, deadline, .. }) in ready {
+        for (_, ReadRequest { asked_at, index, reads }) in ready {
             // A follower that catches up may still wait for the index of an earlier time.
-            self.commit_freshness.set_at_least(deadline - self.config.election_timeout);
+            self.commit_freshness.set_at_least(asked_at);
             let index = index.unwrap_or(commit);
             self.outputs.extend(reads.into_iter().map(|id| Output::ReadReady { id, index }));
         }
@@ -237,8 +235,8 @@ impl Node {
 
     /// Fails the reads that the leader has not answered in time.
     pub(crate) fn expire_reads(&mut self) {
-        let now = self.now;
-        let expired = self.reads.requests.extract_if(.., |_, it| it.deadline <= now);
+        let (now, timeout) = (self.now, self.config.election_timeout);
+        let expired = self.reads.requests.extract_if(.., |_, it| it.asked_at + timeout <= now);
         let reads = expired.flat_map(|(_, it)| it.reads).collect();
         self.fail(reads);
     }

@@ -122,9 +122,8 @@ impl Pool {
             }
             StreamMessage::Sync(sync) => Ok(self.on_sync(&sync)),
             StreamMessage::Push { entries, events } => {
-                // It may end a push/pull with the former member at this address.
-                let cluster = entries.iter().find_map(|it| it.alive.identity()?.tags.origin());
-                if !(self.is_approached(from, cluster) && self.asks_first(from)) {
+                // An unknown sender has begun its push/pull with the former member at this address.
+                if !(self.is_new_to(from) && self.asks_first(from)) {
                     self.on_push(&entries, &events);
                 }
                 Ok(StreamMessage::PushResponse)

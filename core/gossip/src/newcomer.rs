@@ -53,8 +53,13 @@ impl Pool {
     /// Whether this member has no cluster, and knows neither the sender of a message nor its cluster.
     pub(crate) fn is_approached(&self, from: SocketAddr, cluster: Option<ClusterId>) -> bool {
         cluster.is_some()
-            && self.identities.cluster.is_none()
-            && self.members().all(|it| it.addr != from && it.tags.origin() != cluster)
+            && self.is_new_to(from)
+            && self.members().all(|it| it.tags.origin() != cluster)
+    }
+
+    /// Whether this member has no cluster, and does not know the sender of a message.
+    pub(crate) fn is_new_to(&self, from: SocketAddr) -> bool {
+        self.identities.cluster.is_none() && self.members().all(|it| it.addr != from)
     }
 
     /// Asks such a sender whether its cluster expects this member. Returns `false` if there is no doubt.
@@ -107,8 +112,8 @@ fn a_new_member_ignores_the_end_of_a_push_pull_with_its_predecessor() {
         Pool::new(crate::Config::lan("dc1"), me, 1, Instant::START)
     };
     let origin = (crate::ORIGIN_TAG.into(), ClusterId(7).to_string().into());
-    let sender = pool(1, Tags::from_iter([origin]));
-    for (told, members) in [(9, 1), (1, 2)] {
+    let senders = [pool(1, Tags::from_iter([origin])), pool(1, Tags::default())];
+    for (sender, told, members) in senders.iter().flat_map(|it| [(it, 9, 1), (it, 1, 2)]) {
         let mut new = pool(2, Tags::default());
         new.set_join_addresses(&[address(told)]);
         let (alive, status_ltime) = (alive(sender.local()), sender.local().status_ltime);

@@ -122,7 +122,7 @@ impl Agent {
         };
         // A lone voter writes its log by itself, also if it is a copy.
         let incarnation = server.incarnation(&self.cx, self.withholds_raft_messages());
-        let (lineage, term) = (server.lineage(&self.cx, &self.local), server.raft().term());
+        let (lineage, term) = (server.lineage(&self.local), server.raft().term());
         Process { incarnation, lineage: Some(lineage), term: Some(term), is_stopping }
     }
 

@@ -51,10 +51,10 @@ impl Lineage {
     }
 }
 
-/// The moves of this server that its log may not have.
+/// The addresses of this server, which a leader may commit before they reach its own log.
 #[derive(Debug)]
 pub(crate) struct ServerMoves {
-    /// [`Lineage::addresses`], the oldest first. Empty if there is only the one in the log.
+    /// [`Lineage::addresses`], the oldest first.
     addresses: Vec<String>,
     /// The change that writes them.
     change: ChangeSeq,
@@ -68,13 +68,11 @@ impl ServerMoves {
         local: &mut LocalSync,
     ) -> Self {
         let stored: Vec<String> = files.list(cx, ADDRESSES);
-        let (own, mut addresses) = (cx.config().rpc_address(), stored.clone());
+        let mut addresses = stored.clone();
         let configured = raft.configuration().address(raft.id()).map(str::to_owned);
-        if !stored.is_empty() || configured.as_ref().is_some_and(|it| *it != own) {
-            for address in configured.into_iter().chain([own]) {
-                if !addresses.contains(&address) {
-                    addresses.push(address);
-                }
+        for address in configured.into_iter().chain([cx.config().rpc_address()]) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
             }
         }
         while ADDRESSES_MAX < addresses.len() {
@@ -88,26 +86,21 @@ impl ServerMoves {
 
     /// Forgets the moves once the current log has the current address. A copy may later move to a former one.
     pub(crate) fn follow_log(&mut self, cx: &Cx, raft: &raft::Node, local: &mut LocalSync) {
-        if self.addresses.is_empty() {
+        if self.addresses.len() == 1 {
             return;
         }
         let is_current = raft.current_as_of().is_some() || raft.lease_until().is_some();
         if is_current && raft.is_configuration_settled() && is_configured(cx, raft) {
-            self.addresses.clear();
-            local.save(cx.now(), vec![(ADDRESSES, None)]);
+            self.addresses = vec![cx.config().rpc_address()];
+            local.save(cx.now(), vec![(ADDRESSES, text(&self.addresses))]);
         }
     }
 
-    pub(crate) fn lineage(&self, cx: &Cx, raft: &raft::Node, local: &LocalSync) -> Lineage {
-        let mut addresses = self.addresses.clone();
-        if addresses.is_empty() {
-            addresses.push(cx.config().rpc_address());
-        }
+    pub(crate) fn lineage(&self, raft: &raft::Node, local: &LocalSync) -> Lineage {
         // A full disk must not keep the server from its group.
-        let is_durable = self.addresses.is_empty()
-            || local.services().is_settled(self.change).saved
-            || local.save_error.is_some();
-        Lineage { last: raft.last(), addresses, is_durable }
+        let is_durable =
+            local.services().is_settled(self.change).saved || local.save_error.is_some();
+        Lineage { last: raft.last(), addresses: self.addresses.clone(), is_durable }
     }
 }
 

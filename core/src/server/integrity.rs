@@ -23,8 +23,8 @@ impl Server {
         }
     }
 
-    pub(crate) fn lineage(&self, cx: &Cx, local: &LocalSync) -> Lineage {
-        self.own_moves.lineage(cx, self.raft(), local)
+    pub(crate) fn lineage(&self, local: &LocalSync) -> Lineage {
+        self.own_moves.lineage(self.raft(), local)
     }
 
     /// Whether this server has no leader, and its periodic check is due.

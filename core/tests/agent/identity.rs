@@ -1,6 +1,7 @@
 //! Copies, namesakes and successors of servers.
 
 use tribune_base::id::{NodeId, Uuid};
+use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_raft::{Change, Message};
 
@@ -57,6 +58,32 @@ fn a_server_whose_copy_has_got_its_vote_stops_when_it_returns() {
             assert!(world.agent(&copy).view().snapshot.all().kv_get(b"x").1.is_some());
         });
     }
+}
+
+/// Its log has no address for it, and lacks the entry that adds it again.
+#[test]
+fn a_removed_server_that_has_got_a_vote_again_keeps_it_after_a_move() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let [moved, one, other] = roles(&world);
+        let (id, address) = (world.id(&moved), world.address(&moved));
+        world.change_configuration(&moved, Change::Remove(id));
+        while !world.agent(&moved).raft().is_configuration_settled() {
+            world.run(Duration::from_millis(1));
+        }
+        assert!(!world.configuration(&moved).is_member(id));
+        world.stop(&moved);
+        world.run(secs(3));
+        let leader = world.leader().unwrap();
+        world.change_configuration(&leader, Change::AddVoter { id, address });
+        world.run(Duration::from_millis(100));
+        assert!(world.configuration(&leader).is_voter(id));
+        world.stop(if leader == one { &other } else { &one });
+        world.change_address(&moved);
+        world.start(&moved);
+        world.run(secs(12));
+        assert_votes_at_its_address(&world, &moved);
+    });
 }
 
 #[test]

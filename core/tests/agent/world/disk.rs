@@ -1,10 +1,13 @@
 //! A simulated disk on which every write is durable at once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use tribune_base::id::{Index, LogId};
+use tribune_base::time::Duration;
+use tribune_core::identity::SERVER_DIRECTORY;
 use tribune_core::{Input, Output};
+use tribune_local::PersistedFile;
 use tribune_raft::{self as raft, SnapshotMeta};
 use tribune_state::Store;
 
@@ -17,9 +20,25 @@ pub struct Disk {
     pub incoming: BytesMut,
     /// How many snapshots of other servers were installed.
     pub installed: u32,
+    /// The files beside the log of a server. Others are not kept.
+    files: BTreeMap<String, Bytes>,
 }
 
 impl Disk {
+    pub fn save_files(&mut self, writes: Vec<(String, Option<Bytes>)>) {
+        for (name, content) in writes {
+            self.files.remove(&name);
+            if let Some(bytes) = content.filter(|_| name.starts_with(SERVER_DIRECTORY)) {
+                self.files.insert(name, bytes);
+            }
+        }
+    }
+
+    pub fn files(&self) -> Vec<PersistedFile> {
+        let files = self.files.clone().into_iter();
+        files.map(|(name, bytes)| PersistedFile { name, bytes, age: Duration::ZERO }).collect()
+    }
+
     pub fn persist(&mut self, batch: &raft::Persist) {
         if let Some(hard_state) = batch.hard_state {
             self.raft.hard_state = hard_state;

@@ -157,7 +157,10 @@ impl World {
                 | Output::WriteSnapshot { .. }
                 | Output::InstallSnapshot(_)) => agent.handle(now, host.disk.snapshot(output)),
                 Output::ForgetLog { through } => host.disk.forget(through),
-                Output::Save { seq, .. } => agent.handle(now, Input::Saved(seq)),
+                Output::Save { seq, writes } => {
+                    host.disk.save_files(writes);
+                    agent.handle(now, Input::Saved(seq));
+                }
                 Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
                 Output::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
                 Output::Stop => host.stopped = true,

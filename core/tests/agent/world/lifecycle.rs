@@ -19,8 +19,8 @@ impl World {
         };
         let mut restored = host.disk.raft.clone();
         restored.snapshot = host.disk.snapshot.as_ref().map(|(meta, _)| meta.clone());
-        let recover = host.recover.clone();
-        let restored = Restored { store, raft: restored, recover, ..Restored::default() };
+        let (recover, files) = (host.recover.clone(), host.disk.files());
+        let restored = Restored { store, raft: restored, recover, files, ..Restored::default() };
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;

@@ -144,11 +144,7 @@ impl Copies {
             self.ask(cx, own, other, !self.has_run && !self.has_joined);
         } else if cx.config().server {
             let is_server = holder.tags.get("role").is_some_and(|it| &**it == "consul");
-            let meeting = Meeting {
-                node: (!is_server).then(|| holder.name.to_string()),
-                ..Meeting::default()
-            };
-            introduce(cx, meeting, vec![holder.addr, other, holder.addr, other]);
+            introduce(cx, (!is_server).then(|| holder.name.to_string()), holder.addr, other);
         }
     }
 
@@ -226,7 +222,7 @@ impl Copies {
                     Some(_) => return,
                     None => {}
                 }
-                introduce(cx, Meeting { rival: Some(run), ..*meeting }, next);
+                continue_introduction(cx, Meeting { rival: Some(run), ..*meeting }, next);
             }
         }
     }
@@ -347,7 +343,13 @@ impl Run {
     }
 }
 
-fn introduce(cx: &mut Cx, meeting: Meeting, mut addresses: Vec<SocketAddr>) {
+/// Shows two processes with one id to each other, if both answer. `node`: their name, unless they are servers.
+pub(crate) fn introduce(cx: &mut Cx, node: Option<String>, holder: SocketAddr, other: SocketAddr) {
+    let meeting = Meeting { node, ..Meeting::default() };
+    continue_introduction(cx, meeting, vec![holder, other, holder, other]);
+}
+
+fn continue_introduction(cx: &mut Cx, meeting: Meeting, mut addresses: Vec<SocketAddr>) {
     if let Some(address) = addresses.pop() {
         call(cx, address, meeting.clone(), Errand::Introduction(Box::new(meeting), addresses));
     }

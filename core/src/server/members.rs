@@ -87,14 +87,16 @@ impl Server {
 
     /// That agent is a server, and has described itself.
     pub(super) fn on_namesake_identity(
-        &mut self,
+        &self,
         cx: &mut Cx,
-        membership: &mut Membership,
+        membership: &Membership,
         ServerIdentity { name, id, addr, tags, .. }: ServerIdentity,
     ) {
-        if let Some(holder) = membership.lan().member(&name) {
+        if let Some(holder) = membership.lan().member(&name)
+            && self.leadership.is_some()
+        {
             let namesake = Member { id, addr, tags, ..holder.clone() };
-            self.lead(cx, membership, |_, leader| stop_if_replaced(leader, &namesake));
+            stop_if_replaced(cx, self.raft(), self.replica.view(), &namesake);
         }
     }
 

@@ -16,6 +16,7 @@ use tribune_raft as raft;
 use tribune_state::{Node, Snapshot};
 
 use crate::cx::Cx;
+use crate::identity::copies::introduce;
 use crate::identity::incarnation::Lineage;
 use crate::membership::ServerTags;
 use crate::rpc::calls::{Origin, Target};
@@ -37,7 +38,9 @@ impl Moves {
         let open: Vec<_> = open.collect();
         self.outdated.retain(|it, _| open.contains(it));
         for (id, address) in open {
-            if !raft.configuration().is_voter(id) || raft.is_recovering() || bug!(I10) {
+            // Another leader may undo a demotion that is not committed.
+            let has_no_vote = !raft.configuration().is_voter(id) && raft.is_configuration_settled();
+            if has_no_vote || raft.is_recovering() || bug!(I10) {
                 cx.directory.accept_move(id, address);
             } else if let Ok(target) = address.parse()
                 && self.asking.insert((id, Arc::clone(&address)))
@@ -67,6 +70,13 @@ impl Moves {
         };
         if lineage.as_ref().is_some_and(|it| is_outdated(raft, id, it)) {
             self.outdated.entry(process).or_insert_with(|| cx.now());
+            // The current process may run too, and get no gossip since the pool has given its id away.
+            if let Some(Ok(current)) = raft.configuration().address(id).map(str::parse)
+                && let Ok(outdated) = address.parse()
+                && !bug!(I20)
+            {
+                introduce(cx, None, current, outdated);
+            }
             return false;
         }
         let is_open = cx.directory.open_moves().any(|it| (it.0, it.1.address()) == (id, &address));
@@ -78,9 +88,9 @@ impl Moves {
         is_accepted
     }
 
-    /// Whether only an outdated disk of this voter has answered for longer than a restart of the current one takes.
-    pub(super) fn has_only_outdated_disk(&self, now: Instant, id: ServerId) -> bool {
-        self.outdated.iter().any(|(process, since)| process.0 == id && *since + RESTART_MAX <= now)
+    /// Since when a process of this server is known to have an outdated disk.
+    pub(super) fn outdated_since(&self, id: ServerId) -> Option<Instant> {
+        self.outdated.iter().find(|(process, _)| process.0 == id).map(|(_, since)| *since)
     }
 
     pub(super) fn findings(&self, cx: &Cx) -> Vec<Finding> {
@@ -133,6 +143,3 @@ pub(super) fn successor<'a>(
 
 /// How long a server may take to reply.
 const REPLY_MAX: Duration = Duration::from_millis(2_500);
-
-/// How long the current disk of a server may take to return.
-const RESTART_MAX: Duration = Duration::from_secs(15);

@@ -7,9 +7,11 @@ use tribune_base::bug;
 use tribune_base::id::{NodeId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Member, Status};
-use tribune_raft::Change;
+use tribune_raft::{self as raft, Change};
+use tribune_state::Snapshot;
 
 use super::LeaderContext;
+use crate::cx::Cx;
 use crate::identity::Meeting;
 use crate::message::ServerMessage;
 use crate::rpc::calls::{Checkup, Origin, Target};
@@ -98,7 +100,7 @@ impl ServerChanges {
             return predecessor.is_none().then_some(Change::AddNonVoter { id, address });
         }
         // It gets its vote again when it has caught up.
-        if leader.moves.has_only_outdated_disk(cx.now(), id) && configuration.is_voter(id) {
+        if self.has_only_outdated_disk(leader, id) && configuration.is_voter(id) {
             return Some(Change::Demote(id));
         }
         if cx.directory.address(id) != Some(server.address()) {
@@ -111,6 +113,15 @@ impl ServerChanges {
             (true, true) => Some(Change::AddVoter { id, address }),
             (true, false) => Some(Change::AddNonVoter { id, address }),
         }
+    }
+
+    /// Whether only an outdated disk of a server has answered this leader, for longer than a restart takes.
+    fn has_only_outdated_disk(&self, leader: &LeaderContext<'_>, id: ServerId) -> bool {
+        let (now, Some(since)) = (leader.cx.now(), leader.moves.outdated_since(id)) else {
+            return false;
+        };
+        since.max(self.established_at) + RESTART_MAX <= now
+            && (!leader.consensus.has_answered(now, id, RESTART_MAX) || bug!(I20))
     }
 
     /// Whether a member that has promised something ignores this leader, and has no log by its tags. The tags may be
@@ -154,23 +165,28 @@ impl ServerChanges {
 /// Tells the servers to stop that have taken their names back from their successors. Otherwise they would keep them in
 /// the pools of client agents.
 fn stop_replaced_servers(leader: &mut LeaderContext<'_>) {
-    for id in Vec::from_iter(leader.consensus.raft().configuration().members()) {
-        if let Some(node) = leader.replica.view().all().resolve_node(&NodeId::from(id).to_string())
+    let (raft, state) = (leader.consensus.raft(), leader.replica.view());
+    for id in raft.configuration().members() {
+        if let Some(node) = state.all().resolve_node(&NodeId::from(id).to_string())
             && let Some(member) = leader.membership.lan().member(&node.name)
             && member.status == Status::Alive
         {
-            stop_if_replaced(leader, &member.clone());
+            stop_if_replaced(leader.cx, raft, state, member);
         }
     }
 }
 
 /// Tells a server to stop if a voter has replaced it under its name.
-pub(in crate::server) fn stop_if_replaced(leader: &mut LeaderContext<'_>, server: &Member) {
-    let raft = leader.consensus.raft();
-    if successor(raft, leader.replica.view(), server).is_some() {
+pub(in crate::server) fn stop_if_replaced(
+    cx: &mut Cx,
+    raft: &raft::Node,
+    state: &Snapshot,
+    server: &Member,
+) {
+    if successor(raft, state, server).is_some() {
         let order = Meeting::for_replaced(server.id, &server.name, raft.term());
-        let (target, deadline) = (Target::Address(server.addr), leader.cx.now() + SILENCE_MAX * 2);
-        leader.cx.call(Call::Meet(Box::new(order)), target, Origin::Notice, deadline);
+        let (target, deadline) = (Target::Address(server.addr), cx.now() + SILENCE_MAX * 2);
+        cx.call(Call::Meet(Box::new(order)), target, Origin::Notice, deadline);
     }
 }
 
@@ -201,6 +217,9 @@ fn has_promised_nothing(leader: &LeaderContext<'_>, id: ServerId) -> bool {
 
 /// After this silence, the leader asks a member whether it has a log.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// How long the current disk of a server may take to return.
+const RESTART_MAX: Duration = Duration::from_secs(15);
 
 /// How long a server that was removed is not added again, unless it leaves the pool and returns.
 const REMOVED_SERVER_HOLD: Duration = Duration::from_secs(60);

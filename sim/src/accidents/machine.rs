@@ -30,6 +30,8 @@ pub(super) struct Machine {
     pub(super) told: Option<Vec<usize>>,
     /// Whether all traffic from and to it is lost.
     pub(super) is_cut_off: bool,
+    /// Until then, the packets and exchanges of gossip from and to it are lost.
+    pub(super) gossip_lost_until: SimTime,
     pub(super) process: Option<Process>,
     /// Why its last process has stopped by itself.
     pub(super) refusal: Option<String>,
@@ -72,6 +74,7 @@ impl Machine {
             disk: Disk::default(),
             told: None,
             is_cut_off: false,
+            gossip_lost_until: SimTime(0),
             process: None,
             refusal: None,
             findings: BTreeSet::new(),

@@ -36,8 +36,6 @@ pub(super) struct Network {
     pub(super) halts: u64,
     /// Whether the last request of the operator has succeeded.
     pub(super) operator_result: Option<bool>,
-    /// Until then, all packets and exchanges of gossip are lost.
-    pub(super) gossip_lost_until: SimTime,
     pub(super) lines: Option<Vec<String>>,
     heap: Heap<(usize, Delivery)>,
     rng: Rng,
@@ -70,7 +68,6 @@ impl Network {
             acknowledged_count: 0,
             halts: 0,
             operator_result: None,
-            gossip_lost_until: SimTime(0),
             lines: keep.then(Vec::new),
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),
@@ -151,7 +148,13 @@ impl Network {
         }
     }
 
-    /// Ends each fault of a machine.
+    /// Loses the gossip from and to a machine for this many seconds.
+    pub(super) fn lose_gossip(&mut self, n: usize, seconds: u64) {
+        self.note(n, || format!("has no gossip for {seconds} s"));
+        self.machines[n].gossip_lost_until = self.now + Duration::from_secs(seconds);
+    }
+
+    /// Ends each fault of a machine, except for the loss of gossip.
     pub(super) fn revive(&mut self, n: usize) {
         self.set_cut_off(n, false);
         self.start(n);
@@ -459,10 +462,10 @@ impl Network {
             input,
             Input::Packet { .. } | Input::Call { call: rpc::Call::Exchange { .. }, .. }
         );
-        if is_gossip && self.now < self.gossip_lost_until {
-            return;
-        }
-        if let Some(to) = number_of(to).filter(|it| self.is_linked(from, *it)) {
+        let loses = |n: usize| is_gossip && self.now < self.machines[n].gossip_lost_until;
+        if let Some(to) = number_of(to).filter(|it| self.is_linked(from, *it))
+            && !(loses(from) || loses(to))
+        {
             self.heap.push(self.now + LATENCY, (to, Delivery::Input(Box::new(input))));
         }
     }

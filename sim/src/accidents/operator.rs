@@ -237,6 +237,7 @@ impl Datacenter {
     pub(super) fn settle(&mut self) -> Checked {
         self.network.lookup.clone_from(&self.servers);
         for n in self.in_service() {
+            self.network.machines[n].gossip_lost_until = self.network.now;
             self.network.revive(n);
         }
         self.affected.retain(|it| !self.servers.contains(it) && !self.clients.contains(it));

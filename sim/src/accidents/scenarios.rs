@@ -2,7 +2,6 @@
 
 use tribune_api::plan::{Caller, Write, WriteAnswer};
 use tribune_base::id::Uuid;
-use tribune_base::time::Duration;
 use tribune_core::{Agent, Call};
 use tribune_gossip::Status;
 use tribune_state::restore::{Command, Part};
@@ -86,6 +85,10 @@ impl Datacenter {
             self.machine(new).disk.configurations().any(|it| it.address(id) == Some(&address));
         if !has_move {
             self.affected.push(new);
+        }
+        // The pool then gives the id back to the old machine, while the successor answers the leader.
+        if has_move && !misses_move && self.rng.chance(1, 3) {
+            self.network.lose_gossip(new, 40);
         }
         // A machine that boots may get another address.
         let returns = if !misses_move && self.rng.chance(1, 4) { self.copy(old) } else { old };
@@ -289,7 +292,9 @@ impl Datacenter {
         self.end_writes(1)?;
         self.give_up_all_but(&self.machine(survivor).stored_state());
         if self.rng.chance(1, 2) {
-            self.network.gossip_lost_until = self.network.now + Duration::from_secs(4);
+            for n in self.in_service() {
+                self.network.lose_gossip(n, 4);
+            }
         }
         self.recover_from(survivor);
         self.servers = vec![survivor];

@@ -4,7 +4,8 @@
 //! does not gossip with most voters. Its pool then says nothing about other nodes.
 //!
 //! The cause may be a key that was replaced while the server was down. Keys have no versions, so the majority decides:
-//! a server that is cut off takes the keys of one that is not. TLS has to prove that both are servers.
+//! a server that is cut off takes the keys of one that is not. TLS has to prove that both are servers. Just after an
+//! operator's command it takes none, because that might undo the command.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ pub(crate) struct GossipContact {
     settled_at: Instant,
     /// For each pool in which keys may be missing, when to ask next.
     ask_at: BTreeMap<PoolKind, Instant>,
-    /// Until then, a key that only this server has may belong to an operator's change in progress.
+    /// Until then, a server that has missed an operator's change may not have noticed yet that it is cut off.
     changing_until: Instant,
     /// The number of questions so far, which selects the next server.
     asked: usize,
@@ -170,9 +171,10 @@ impl GossipContact {
                 return cx.push(Output::Respond { to, result: keys.or(Err(RpcError::Denied)) });
             }
             // Keys that only differ may belong to a change in progress.
-            (Job::Compare(theirs), Ok(own)) if !understand_each_other(&own, &theirs) => {
-                let removable = if cx.now() < self.changing_until { Vec::new() } else { own };
-                gossip_changes(removable, &theirs).into()
+            (Job::Compare(theirs), Ok(own))
+                if !understand_each_other(&own, &theirs) && self.changing_until <= cx.now() =>
+            {
+                gossip_changes(own, &theirs).into()
             }
             (Job::Change(rest), Ok(_)) => rest,
             (Job::Compare(_) | Job::Change(_), _) => return,

@@ -31,6 +31,8 @@ struct World<'a> {
     endpoints: BTreeMap<String, Priority>,
     /// The states of the agent's view of `web` since the one of the last update, each with its beginning.
     views: Vec<(Duration, Ports)>,
+    /// How long the program may lag behind the view.
+    push_max: Duration,
     is_revoked: bool,
     updates: u64,
 }
@@ -87,7 +89,8 @@ impl World<'_> {
             sim.host(running.name.clone(), move || running.clone().run_with(access(seed)));
         }
         let (trace, inbox, endpoints, views) = Default::default();
-        Self { sim, hosts, trace, inbox, endpoints, views, is_revoked: false, updates: 0 }
+        let push_max = if access(seed).is_on() { GUARDED_PUSH_MAX } else { PUSH_MAX };
+        Self { sim, hosts, trace, inbox, endpoints, views, push_max, is_revoked: false, updates: 0 }
     }
 
     /// Starts a job on a host of its own. Returns where its result will be.
@@ -157,7 +160,7 @@ impl World<'_> {
         if let Some((since, lasting)) = self.views.last().filter(|_| !self.is_revoked) {
             let got = self.ports("web");
             assert!(
-                now < *since + PUSH_MAX || got == *lasting,
+                now < *since + self.push_max || got == *lasting,
                 "XD-2: {got:?} at {now:?}, and {lasting:?} since {since:?}"
             );
         }
@@ -364,6 +367,10 @@ const TOKEN: &str = r#"{"AccessorID":"11111111-1111-4111-8111-111111111111","Sec
 
 /// How long the program may lag behind the view.
 const PUSH_MAX: Duration = Duration::from_secs(3);
+
+/// The same with access control. The agent waits three seconds for a server to confirm the token, and the program may
+/// be slow.
+const GUARDED_PUSH_MAX: Duration = Duration::from_secs(4);
 
 /// How long it may lag behind the servers after a fault and the last change.
 const CURRENT_MAX: Duration = Duration::from_secs(30);

@@ -29,7 +29,7 @@ fn each_planted_bug_of_a_pair_of_accidents_breaks_its_invariant() {
         (Bug::I09, MoveServer, "ID-1"),
         (Bug::I09, MoveClient, "ID-1"),
         (Bug::I10, MoveServer, "ID-7"),
-        (Bug::I20, MoveServer, "ID-1"),
+        (Bug::I20, MoveServer, "ID-9"),
         (Bug::I11, Revert, "ID-10"),
         (Bug::I12, Revert, "ID-10"),
         (Bug::I18, Revert, "ID-10"),

@@ -88,7 +88,7 @@ impl Datacenter {
         }
         // The pool then gives the id back to the old machine, while the successor answers the leader.
         if has_move && !misses_move && self.rng.chance(1, 3) {
-            self.network.lose_gossip(new, 40);
+            self.network.lose_gossip(new, 120);
         }
         // A machine that boots may get another address.
         let returns = if !misses_move && self.rng.chance(1, 4) { self.copy(old) } else { old };

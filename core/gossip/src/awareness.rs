@@ -9,17 +9,24 @@ pub(crate) struct Awareness {
     score: u32,
     /// Invariant: `score < max`.
     max: u32,
+    /// Whether the last evidence was against this member. The score takes much longer to recover.
+    is_worsening: bool,
 }
 
 impl Awareness {
     /// A healthy member. With a `max` of one, the score is always zero.
     pub(crate) fn new(max: u32) -> Self {
-        Self { score: 0, max: max.max(1) }
+        Self { score: 0, max: max.max(1), is_worsening: false }
     }
 
     /// Adds `delta` to the score. Positive values mean less healthy.
     pub(crate) fn apply(&mut self, delta: i32) {
         self.score = self.score.saturating_add_signed(delta).min(self.max - 1);
+        self.is_worsening = 0 < delta;
+    }
+
+    pub(crate) const fn is_worsening(self) -> bool {
+        self.is_worsening
     }
 
     pub(crate) const fn score(self) -> u32 {

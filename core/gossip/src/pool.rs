@@ -317,6 +317,11 @@ impl Pool {
         self.awareness.score()
     }
 
+    /// Whether this member has missed responses or was suspected, and no member has answered a probe since.
+    pub const fn misses_responses(&self) -> bool {
+        self.awareness.is_worsening()
+    }
+
     /// Counters since the start.
     pub const fn counters(&self) -> &Counters {
         &self.counters

@@ -205,6 +205,11 @@ impl Gossip {
         self.heard_at + self.pool.config().probe_interval * 3 < now || self.pool.is_suspect(name)
     }
 
+    /// Whether the other members may not understand this one.
+    pub(crate) const fn misses_responses(&self) -> bool {
+        self.pool.misses_responses()
+    }
+
     /// Whether the member with this name is suspected.
     pub(crate) fn is_suspect(&self, name: &str) -> bool {
         self.pool.is_suspect(name)

@@ -126,6 +126,8 @@ impl GossipContact {
         if is_own
             && cx.security().proves_roles()
             && has_majority(cx, (membership, pool), consensus, true)
+            // It may take many probes to get to each voter.
+            && membership.pool(pool).is_ok_and(|it| !it.misses_responses())
         {
             self.execute(cx, pool, KeyringOperation::List, Job::Answer(id));
         } else {

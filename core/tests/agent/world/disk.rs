@@ -7,7 +7,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::Duration;
 use tribune_core::identity::SERVER_DIRECTORY;
 use tribune_core::{Input, Output};
-use tribune_local::PersistedFile;
+use tribune_local::{ChangeSeq, PersistedFile};
 use tribune_raft::{self as raft, SnapshotMeta};
 use tribune_state::Store;
 
@@ -25,13 +25,15 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn save_files(&mut self, writes: Vec<(String, Option<Bytes>)>) {
+    /// Writes or removes files, and returns the completion.
+    pub fn save(&mut self, seq: ChangeSeq, writes: Vec<(String, Option<Bytes>)>) -> Input {
         for (name, content) in writes {
             self.files.remove(&name);
             if let Some(bytes) = content.filter(|_| name.starts_with(SERVER_DIRECTORY)) {
                 self.files.insert(name, bytes);
             }
         }
+        Input::Saved(seq)
     }
 
     pub fn files(&self) -> Vec<PersistedFile> {

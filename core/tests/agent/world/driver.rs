@@ -157,10 +157,7 @@ impl World {
                 | Output::WriteSnapshot { .. }
                 | Output::InstallSnapshot(_)) => agent.handle(now, host.disk.snapshot(output)),
                 Output::ForgetLog { through } => host.disk.forget(through),
-                Output::Save { seq, writes } => {
-                    host.disk.save_files(writes);
-                    agent.handle(now, Input::Saved(seq));
-                }
+                Output::Save { seq, writes } => agent.handle(now, host.disk.save(seq, writes)),
                 Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
                 Output::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
                 Output::Stop => host.stopped = true,

@@ -33,6 +33,7 @@ fn each_planted_bug_of_a_pair_of_accidents_breaks_its_invariant() {
         (Bug::I11, Revert, "ID-10"),
         (Bug::I12, Revert, "ID-10"),
         (Bug::I18, Revert, "ID-10"),
+        (Bug::I21, Revert, "ID-10"),
         (Bug::I19, Recover, "ID-8"),
         (Bug::I13, Recover, "ID-11"),
         (Bug::I14, Recover, "ID-11"),

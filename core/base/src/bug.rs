@@ -378,7 +378,8 @@ catalogue! {
     I17 "servers do not compare their states" Planted;
     I18 "servers with older disks use a term again" Planted;
     I19 "a client agent learns of a recovery only by gossip" Planted;
-    I20 "a leader takes an outdated disk back while the current one answers" Planted;
+    I20 "the current process of a server is not told of its outdated disk" Planted;
+    I21 "a snapshot does not wait for the comparison of the compacted terms" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

@@ -11,7 +11,8 @@
 //!    cannot have a later term than its base.
 //! 2. After that entry, the leader's log cannot have an earlier term.
 //!
-//! A snapshot has no such id, so a leader first sends the start of each term that it has compacted.
+//! A snapshot has no such id. So a leader first sends the starts of the terms that it has compacted, and waits for the
+//! responses: they may be lost, and a snapshot may overtake them.
 //!
 //! Ids cannot show that two leaders have used one term, and servers with older disks would count through the same terms
 //! again. So a server that has had no leader since its start skips to a term that the caller knows to be unused.
@@ -22,12 +23,61 @@
 //! compacted terms, unless the caller stores them.
 
 use tribune_base::bug;
-use tribune_base::id::{Index, LogId, ServerId, Term};
+use tribune_base::id::{LogId, Term};
 use tribune_base::time::Instant;
 
-use crate::message::Message;
+use crate::log::Log;
+use crate::message::Appended;
 use crate::node::Node;
-use crate::output::Output;
+
+/// The compacted terms that a follower has yet to compare with its log.
+///
+/// The leader sends one at a time, the newest first, because a response that reports a match does not name its request.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct TermComparison {
+    /// The first entry of each term, the oldest first.
+    open: Vec<LogId>,
+    /// Whether the last of them waits for its response.
+    is_sent: bool,
+}
+
+impl TermComparison {
+    pub(crate) fn new(log: &Log) -> Self {
+        Self { open: log.compacted_terms().to_vec(), is_sent: false }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.open.is_empty() || bug!(I21)
+    }
+
+    /// The id to send now, as the `prev_log` of an empty append.
+    pub(crate) fn next(&mut self) -> Option<LogId> {
+        let was_sent = std::mem::replace(&mut self.is_sent, true);
+        self.open.last().copied().filter(|_| !was_sent)
+    }
+
+    /// The request or its response is lost.
+    pub(crate) const fn retry(&mut self) {
+        self.is_sent = false;
+    }
+
+    /// The follower has answered an append, so it has not halted. Returns whether the append was the open one.
+    pub(crate) fn on_response(&mut self, response: Appended) -> bool {
+        let Some(sent) = self.open.last().copied() else { return false };
+        match response {
+            // Logs with a common entry also agree before it.
+            Appended::Matched(index) if sent.index <= index => self.open.clear(),
+            // No committed entry is later than the hint, so a later id contradicts one only by an earlier term.
+            Appended::Conflict { prev, hint } if prev == sent.index => {
+                self.open.pop();
+                self.open.retain(|it| it.index <= hint.index || it.term < hint.term);
+            }
+            Appended::Matched(_) | Appended::Conflict { .. } => return false,
+        }
+        self.is_sent = false;
+        true
+    }
+}
 
 impl Node {
     /// Tells the node that `id` was [committed](Self::committed_in_term) before the restart. The node still applies
@@ -117,20 +167,6 @@ impl Node {
         match self.log.term(id.index) {
             Some(term) => term != id.term,
             None => self.log.base().term < id.term,
-        }
-    }
-
-    /// Shows a follower the compacted terms after `matched`, before a snapshot replaces its log.
-    pub(crate) fn show_compacted_terms(&mut self, to: ServerId, matched: Index) {
-        let term = self.hard_state.term;
-        for &prev_log in self.log.compacted_terms().iter().filter(|it| matched < it.index) {
-            let message = Message::AppendEntries {
-                term,
-                prev_log,
-                entries: Vec::new(),
-                leader_commit: Index(0),
-            };
-            self.outputs.push_back(Output::Send { to, message });
         }
     }
 }

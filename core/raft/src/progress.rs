@@ -7,6 +7,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::{Duration, Instant};
 
 use crate::config::Config;
+use crate::divergence::TermComparison;
 use crate::entry::Entry;
 use crate::log::Log;
 use crate::message::Round;
@@ -50,6 +51,8 @@ pub(crate) enum State {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct OutgoingSnapshot {
     pub(crate) meta: SnapshotMeta,
+    /// No piece is sent before the peer has compared these with its log.
+    pub(crate) terms: TermComparison,
     /// The peer has all bytes before this one.
     pub(crate) acked: u64,
     /// The leader has requested all bytes before this one from its caller.

@@ -11,7 +11,7 @@ use crate::message::{Appended, Message, Round};
 use crate::node::{Node, RoleState};
 use crate::output::Output;
 use crate::planted;
-use crate::progress::{Append, Progress};
+use crate::progress::{Append, Progress, State};
 use crate::repair::INDEX_MAX;
 use crate::transfer::Transfer;
 
@@ -151,8 +151,13 @@ impl Node {
     }
 
     pub(crate) fn on_appended(&mut self, from: ServerId, result: Appended) {
-        let last = self.log.last().index;
+        let (now, last) = (self.now, self.log.last().index);
         let Some(progress) = self.record_contact(from) else { return };
+        if let State::Snapshot(outgoing) = &mut progress.state
+            && outgoing.terms.on_response(result)
+        {
+            outgoing.progressed_at = now;
+        }
         match result {
             // No follower can match more than this log has.
             Appended::Matched(index) if last < index => {}

@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tribune_base::bug;
-use tribune_base::id::{LogId, ServerId};
+use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Instant;
 
+use crate::divergence::TermComparison;
+use crate::log::Log;
 use crate::message::Message;
 use crate::node::{Node, RoleState};
 use crate::output::{Output, SnapshotMeta};
@@ -51,8 +53,16 @@ impl IncomingSnapshot {
 }
 
 impl OutgoingSnapshot {
-    const fn new(meta: SnapshotMeta, now: Instant) -> Self {
-        Self { meta, acked: 0, requested: 0, len: None, progressed_at: now, is_unavailable: false }
+    fn new(meta: SnapshotMeta, log: &Log, now: Instant) -> Self {
+        Self {
+            meta,
+            terms: TermComparison::new(log),
+            acked: 0,
+            requested: 0,
+            len: None,
+            progressed_at: now,
+            is_unavailable: false,
+        }
     }
 
     /// The start of the next piece to request, if the window has room.
@@ -61,7 +71,7 @@ impl OutgoingSnapshot {
         let has_room =
             self.requested == self.acked || requested <= self.acked.saturating_add(window);
         let is_at_end = self.len.is_some_and(|it| it <= self.requested && 0 < self.requested);
-        if self.is_unavailable || is_at_end || !has_room {
+        if !self.terms.is_complete() || self.is_unavailable || is_at_end || !has_room {
             return None;
         }
         Some(std::mem::replace(&mut self.requested, requested))
@@ -84,10 +94,15 @@ impl Node {
                     needs_newer |= progress.responded_within(timeout, self.now);
                     continue;
                 }
-                let outgoing = OutgoingSnapshot::new(self.snapshot.clone(), self.now);
+                let outgoing = OutgoingSnapshot::new(self.snapshot.clone(), &self.log, self.now);
                 progress.reset(State::Snapshot(Box::new(outgoing)));
             }
             let State::Snapshot(outgoing) = &mut progress.state else { continue };
+            if let Some(prev_log) = outgoing.terms.next() {
+                let (term, entries, leader_commit) = (self.hard_state.term, Vec::new(), Index(0));
+                let message = Message::AppendEntries { term, prev_log, entries, leader_commit };
+                self.outputs.push_back(Output::Send { to, message });
+            }
             let (len, last) = (self.config.chunk_len_max, outgoing.meta.last);
             while let Some(offset) = outgoing.next_offset(len, self.config.chunk_window_max) {
                 self.outputs.push_back(Output::ReadSnapshot { to, last, offset, len });
@@ -120,7 +135,7 @@ impl Node {
             if self.snapshot.last == last {
                 outgoing.is_unavailable = true;
             } else {
-                **outgoing = OutgoingSnapshot::new(self.snapshot.clone(), now);
+                **outgoing = OutgoingSnapshot::new(self.snapshot.clone(), &self.log, now);
             }
             return;
         };
@@ -133,10 +148,7 @@ impl Node {
         if data.is_empty() && 0 < offset {
             return;
         }
-        let (meta, matched) = (outgoing.meta.clone(), progress.matched);
-        if offset == 0 {
-            self.show_compacted_terms(to, matched);
-        }
+        let meta = outgoing.meta.clone();
         let message = Message::InstallSnapshot { term, meta, offset, data, done };
         self.outputs.push_back(Output::Send { to, message });
         self.check_invariants();
@@ -170,6 +182,7 @@ impl Node {
         let is_stalled = timeout <= now.since(outgoing.progressed_at) && !bug!(R41);
         if outgoing.is_unavailable || is_stalled {
             outgoing.is_unavailable = false;
+            outgoing.terms.retry();
             outgoing.requested = outgoing.acked;
             outgoing.progressed_at = now;
         }
@@ -351,7 +364,7 @@ const EARLY_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
-    use tribune_base::id::{Index, Term};
+    use tribune_base::id::Term;
 
     use super::*;
     use crate::{Config, Configuration, PersistSeq, Restored};

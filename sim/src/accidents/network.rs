@@ -11,7 +11,7 @@ use tribune_base::id::{ServerId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::join::{Action, Joiner, RetryPolicy, Settings, Source};
-use tribune_core::rpc::{self, IncomingId, Kinship, Peer, Role, RpcError};
+use tribune_core::rpc::{self, Channel, IncomingId, Kinship, Peer, Role, RpcError};
 use tribune_core::security::{Security, TlsStatus};
 use tribune_core::{
     Agent, Answer, Arrival, Attempt, Call, Event, Input, Output, PoolKind, Reply, RequestId, Step,
@@ -42,6 +42,8 @@ pub(super) struct Network {
     raft: raft::Config,
     /// Whether TLS proves roles.
     is_secure: bool,
+    /// How long Raft's messages take, except for the pieces of snapshots, which have a connection of their own.
+    control_latency: Duration,
     /// The calls without a response: the machines of the caller and of the recipient.
     calls: BTreeMap<IncomingId, (usize, usize)>,
     /// The last number of a process or a request.
@@ -71,6 +73,7 @@ impl Network {
             lines: keep.then(Vec::new),
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),
+            control_latency: if rng.chance(1, 3) { LATENCY * 5 } else { LATENCY },
             rng,
             raft,
             calls: BTreeMap::new(),
@@ -463,10 +466,15 @@ impl Network {
             Input::Packet { .. } | Input::Call { call: rpc::Call::Exchange { .. }, .. }
         );
         let loses = |n: usize| is_gossip && self.now < self.machines[n].gossip_lost_until;
+        let is_control = matches!(
+            &input,
+            Input::Message { message, .. } if message.channel() == Channel::Control
+        );
+        let latency = if is_control { self.control_latency } else { LATENCY };
         if let Some(to) = number_of(to).filter(|it| self.is_linked(from, *it))
             && !(loses(from) || loses(to))
         {
-            self.heap.push(self.now + LATENCY, (to, Delivery::Input(Box::new(input))));
+            self.heap.push(self.now + latency, (to, Delivery::Input(Box::new(input))));
         }
     }
 

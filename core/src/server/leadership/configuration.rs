@@ -121,7 +121,7 @@ impl ServerChanges {
             return false;
         };
         since.max(self.established_at) + RESTART_MAX <= now
-            && (!leader.consensus.has_answered(now, id, RESTART_MAX) || bug!(I20))
+            && !leader.consensus.has_answered(now, id, RESTART_MAX)
     }
 
     /// Whether a member that has promised something ignores this leader, and has no log by its tags. The tags may be

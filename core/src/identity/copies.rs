@@ -40,6 +40,8 @@ pub(crate) struct Copies {
     has_joined: bool,
     /// The addresses at which it is asking for its id.
     asking: BTreeSet<SocketAddr>,
+    /// The addresses for which it has waited before it joined. Each member may name them again.
+    awaited: BTreeSet<SocketAddr>,
     /// When to ask a process again that is stopping, and its address.
     predecessor: Option<(Instant, SocketAddr)>,
     /// The last copy that it has met, and when.
@@ -90,6 +92,7 @@ impl Copies {
             moved_from: former.filter(|it| !is_own(it)),
             has_joined: false,
             asking: BTreeSet::new(),
+            awaited: BTreeSet::new(),
             predecessor: None,
             met: None,
             compare_at: None,
@@ -141,7 +144,8 @@ impl Copies {
         other: SocketAddr,
     ) {
         if holder.id == cx.config().id {
-            self.ask(cx, own, other, !self.has_run && !self.has_joined);
+            let waits = !self.has_run && !self.has_joined && self.awaited.insert(other);
+            self.ask(cx, own, other, waits);
         } else if cx.config().server {
             let is_server = holder.tags.get("role").is_some_and(|it| &**it == "consul");
             introduce(cx, (!is_server).then(|| holder.name.to_string()), holder.addr, other);

@@ -129,6 +129,26 @@ fn a_successor_votes_within_fifteen_seconds() {
     }
 }
 
+/// Each member that it joins tells it of the old address.
+#[test]
+fn an_agent_with_an_empty_disk_waits_only_once_for_its_old_address() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let [leader, original, other] = roles(&world);
+        world.pause(&original);
+        let copy = world.start_copy(&original);
+        world.stop(&copy);
+        world.wipe(&copy);
+        world.start(&copy);
+        world.join(&copy, &leader);
+        world.join(&copy, &other);
+        world.run(secs(1));
+        assert!(!world.agent(&copy).is_acting());
+        world.run(secs(2));
+        assert!(world.agent(&copy).is_acting());
+    });
+}
+
 #[test]
 fn a_server_gets_no_vote_while_it_repairs_its_log() {
     in_both_modes(3, |mut world| {

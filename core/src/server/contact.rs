@@ -37,7 +37,7 @@ pub(crate) struct GossipContact {
     settled_at: Instant,
     /// For each pool in which keys may be missing, when to ask next.
     ask_at: BTreeMap<PoolKind, Instant>,
-    /// Until then, a server that has missed an operator's change may not have noticed yet that it is cut off.
+    /// Until then, another server may offer the keys from before an operator's last command.
     changing_until: Instant,
     /// The number of questions so far, which selects the next server.
     asked: usize,
@@ -172,7 +172,7 @@ impl GossipContact {
                     outcome.map(|it| Reply::GossipKeys(it.into_iter().map(Secret).collect()));
                 return cx.push(Output::Respond { to, result: keys.or(Err(RpcError::Denied)) });
             }
-            // Keys that only differ may belong to a change in progress.
+            // Keys that only differ may belong to a change in progress. A command may also have overtaken the list.
             (Job::Compare(theirs), Ok(own))
                 if !understand_each_other(&own, &theirs) && self.changing_until <= cx.now() =>
             {
@@ -266,5 +266,5 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long members may take to refute their failures, once this server has joined the others again.
 const REFUTATION_MAX: Duration = Duration::from_secs(10);
 
-/// How long the next command of a change of keys may take to arrive.
+/// How long a server that has missed a change of keys may take to notice that it is cut off.
 const CHANGE_MAX: Duration = Duration::from_secs(10);

@@ -158,7 +158,7 @@ impl ProcessGroup {
     pub async fn finish_loading(&mut self) {
         while matches!(self.leader.try_wait(), Ok(None)) {
             let readiness = self.life.awaited_handler().map(|it| self.readiness(it));
-            if !self.life.is_loading(readiness, Instant::now()) {
+            if !self.life.poll_loading(readiness, Instant::now()) {
                 return;
             }
             sleep(POLL_INTERVAL).await;

@@ -104,7 +104,7 @@ impl Life {
     }
 
     /// Whether the program may still drop signals. `readiness` is that of the [awaited handler](Self::awaited_handler).
-    pub(super) fn is_loading(&mut self, readiness: Option<Readiness>, now: Instant) -> bool {
+    pub(super) fn poll_loading(&mut self, readiness: Option<Readiness>, now: Instant) -> bool {
         let is_ready = readiness.is_none_or(|it| it == Readiness::Ready);
         let duration = if is_ready { LOADING_MIN } else { LOADING_MAX };
         self.loading.take_if(|it| it.since + duration <= now);
@@ -243,7 +243,7 @@ mod tests {
             assert_eq!(life.awaited_handler(), Some(Signal::USR2));
             for (second, readiness, is_loading) in steps {
                 let now = start + Duration::from_secs(second);
-                assert_eq!(life.is_loading(Some(readiness), now), is_loading, "at {second}");
+                assert_eq!(life.poll_loading(Some(readiness), now), is_loading, "at {second}");
             }
         }
     }
@@ -257,8 +257,8 @@ mod tests {
         assert_eq!(reloaded.next(Leader(Readiness::Unknown), began), Tell(Signal::USR2));
         for mut life in [started, reloaded] {
             assert_eq!(life.awaited_handler(), None);
-            assert!(life.is_loading(None, began + Duration::from_millis(999)));
-            assert!(!life.is_loading(None, began + Duration::from_secs(1)));
+            assert!(life.poll_loading(None, began + Duration::from_millis(999)));
+            assert!(!life.poll_loading(None, began + Duration::from_secs(1)));
         }
     }
 

@@ -1,20 +1,24 @@
 //! HTTP/1.0 and HTTP/1.1.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::sync::Weak;
+use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, Version, header};
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
+use tribune_api::error::Error;
 
-use super::escape::Http1Escaper;
+use super::escape::{Escaper as _, Http1Escaper};
 use super::socket::Socket;
-use super::{Closing, Connection, Responding, head_len, refusal};
+use super::{Body, Closing, Connection, Responding, head_len, refusal};
 use crate::net::Stream;
 
 pub(super) async fn serve(
@@ -39,7 +43,15 @@ async fn answer_all(
     socket: &mut Socket<'_, Http1Escaper>,
     closing: Closing<'_>,
 ) -> hyper::Result<()> {
-    let service = service_fn(|request| respond(settings, request));
+    let owed = socket.owed.clone();
+    let service = service_fn(|request: Request<Incoming>| {
+        let owed = (!(settings.may_wait)(request.uri())).then(|| owed.add());
+        let responding = respond(settings, request);
+        async move {
+            let response = responding.await?;
+            Ok::<_, Infallible>(response.map(|body| CountedBody { body, _owed: owed }))
+        }
+    });
     let mut connection = pin!(
         Builder::new()
             .timer(TokioTimer::new())
@@ -89,6 +101,32 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding 
         }
         Ok(response)
     })
+}
+
+/// The body of a response that may count among the [owed ones](super::socket::OwedResponses) until its end.
+struct CountedBody {
+    body: Body,
+    _owed: Option<Weak<()>>,
+}
+
+impl hyper::body::Body for CountedBody {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 /// The connection of a longer head ends after the response, because hyper would keep the buffer.

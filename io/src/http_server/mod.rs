@@ -17,7 +17,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -51,6 +51,8 @@ impl Default for Timeouts {
 pub(crate) struct Connection<'a> {
     /// Answers a request. The flag says that it is spare: it must not wait, because connections or memory are short.
     pub(crate) handler: &'a (dyn Fn(Request<Incoming>, bool) -> Responding + Sync),
+    /// Whether a request with this target may wait for long. Only such a request ends with the input of its client.
+    pub(crate) may_wait: fn(&Uri) -> bool,
     pub(crate) budget: &'a MemoryBudget,
     pub(crate) timeouts: Timeouts,
     pub(crate) head_len_max: usize,

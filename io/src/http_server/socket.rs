@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -28,8 +29,24 @@ pub(super) struct Socket<'a, E> {
     /// The number of an incomplete head, and its deadline. hyper's timer would also end an idle connection.
     head_deadline: Option<(u64, Pin<Box<Sleep>>)>,
     stall: Stall,
+    pub(super) owed: OwedResponses,
     /// After the end of the input: how often hyper has asked for more since it last wrote.
     idle_polls: Option<u8>,
+}
+
+/// Counts the responses in progress that the end of the input does not cancel.
+#[derive(Clone, Default)]
+pub(super) struct OwedResponses(Arc<()>);
+
+impl OwedResponses {
+    /// Counts one until the result is dropped.
+    pub(super) fn add(&self) -> Weak<()> {
+        Arc::downgrade(&self.0)
+    }
+
+    fn is_empty(&self) -> bool {
+        Arc::weak_count(&self.0) == 0
+    }
 }
 
 /// Watches a client while it takes fewer bytes than there are for it.
@@ -74,6 +91,7 @@ impl<'a, E: Escaper> Socket<'a, E> {
             growth: settings.budget.record(Purpose::Connections, 0),
             head_deadline: None,
             stall: Stall::default(),
+            owed: OwedResponses::default(),
             idle_polls: None,
         }
     }
@@ -90,13 +108,13 @@ impl<'a, E: Escaper> Socket<'a, E> {
     }
 
     /// At the end of the input, hyper cancels its request. But `nc` and its like end their input and still read. So hyper
-    /// learns of the end only when it has nothing to write.
+    /// learns of the end only when it has nothing to write and owes no response, or if a request is incomplete.
     fn poll_end(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         let polls = self.idle_polls.get_or_insert(0);
         if *polls == IDLE_POLLS_MAX {
             return Poll::Ready(Ok(()));
         }
-        if self.stall.0.is_none() {
+        if self.stall.0.is_none() && (self.owed.is_empty() || self.escaper.is_within_request()) {
             *polls += 1;
             cx.waker().wake_by_ref();
         }

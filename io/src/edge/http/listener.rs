@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
-use tribune_api::memory::{CONNECTION_LEN, Purpose};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
 use tribune_base::time::Duration;
 use tribune_core::admission::Claim;
 
@@ -80,6 +80,7 @@ pub(super) async fn serve(
     };
     let connection = Connection {
         handler,
+        may_wait,
         budget: api.agent.budget(),
         timeouts: api.timeouts,
         head_len_max: api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end()),
@@ -90,6 +91,13 @@ pub(super) async fn serve(
     if let Err(error) = connection.serve(stream).await {
         debug!(%from, ?error, "an HTTP connection failed");
     }
+}
+
+/// Whether a target looks like that of a blocking query, a stream, or a request in the queue of a lock.
+fn may_wait(target: &Uri) -> bool {
+    let query = target.query().unwrap_or_default();
+    memory::may_wait(target.path(), query)
+        || query.contains("acquire=") && (query.contains("wait=") || query.contains("queue="))
 }
 
 /// The place of a connection, and the reservation for its buffers of TLS.

@@ -52,6 +52,10 @@ impl Escaper for Http1Escaper {
         }
     }
 
+    fn is_within_request(&self) -> bool {
+        self.opaque != 0 || self.next != Line::Request || self.head.len != 0
+    }
+
     fn head(&self) -> NextHead {
         self.head
     }
@@ -60,11 +64,6 @@ impl Escaper for Http1Escaper {
 impl Http1Escaper {
     /// Replaces a trailer that ends with a lone line feed. hyper would take the next request for the rest of that trailer.
     pub(crate) const MALFORMED: &[u8] = b"\r\0";
-
-    /// Whether a request has begun, and its end has not arrived.
-    pub(crate) fn is_within_request(&self) -> bool {
-        self.opaque != 0 || self.next != Line::Request || self.head.len != 0
-    }
 
     /// Takes a line or a piece of one, and returns its replacement.
     fn take(&mut self, piece: &[u8]) -> Option<Vec<u8>> {

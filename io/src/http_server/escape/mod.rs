@@ -19,6 +19,11 @@ pub(super) trait Escaper: Default + Unpin {
     fn escape<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]>;
 
     fn head(&self) -> NextHead;
+
+    /// Whether a request has begun, and its end has not arrived.
+    fn is_within_request(&self) -> bool {
+        self.head().len != 0
+    }
 }
 
 /// The head of a request while it arrives.

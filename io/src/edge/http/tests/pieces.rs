@@ -68,11 +68,15 @@ async fn pieces_are_requested_as_the_client_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_goes_cancels_the_request_for_a_piece_and_releases_its_list() {
+async fn a_client_that_goes_releases_its_list_when_the_next_piece_cannot_be_sent() {
     let (mut server, client) = Server::start().await;
     server.send(piece("0,")).await.unwrap();
-    let (_, waiting) = server.request().await.unwrap();
+    let (_, first) = server.request().await.unwrap();
     drop(client);
-    assert_eq!(server.request().await.unwrap().0, Some(Fetch { list: Uuid(7), after: None }));
-    assert!(waiting.is_closed());
+    first.send(Ok(piece("1,").into())).ok().unwrap();
+    let mut last = None;
+    while let Some(request) = server.request().await {
+        last = Some(request);
+    }
+    assert_eq!(last.unwrap().0, Some(Fetch { list: Uuid(7), after: None }));
 }

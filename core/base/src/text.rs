@@ -53,6 +53,11 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
+/// Whether a DNS question can have the name of this service. What precedes a dot would be a tag.
+pub fn is_dns_label(name: &str) -> bool {
+    name.len() <= 63 && name.bytes().all(|it| it.is_ascii_graphic() && !matches!(it, b'.' | b'\\'))
+}
+
 #[test]
 fn each_encoding_gives_the_same_text() {
     let text = "a = \"é😀\"\r\n";

@@ -22,7 +22,7 @@ pub(crate) struct LocalCheck {
     pub(crate) output_max: usize,
     /// The service is deregistered after the check was critical for longer than this.
     pub(crate) deregister_after: Option<Duration>,
-    /// Invariant: set if and only if the status is critical.
+    /// `None` unless the status is critical. That of a new check counts only from its first result.
     pub(crate) critical_since: Option<Instant>,
     /// When to send a new output to the catalog whose status has not changed.
     pub(crate) deferred: Option<Instant>,
@@ -98,13 +98,14 @@ impl LocalCheck {
     ) -> Change {
         let CheckOutcome { status, output } = outcome;
         let output = if config.discard_check_output { String::new() } else { output };
-        if status == self.row.status && output == self.row.output {
+        let before = self.row.status;
+        self.set_status(now, status);
+        if status == before && output == self.row.output {
             return Change::Nothing;
         }
         // Without its first output, the catalog cannot say why a new check is critical.
         let is_first = std::mem::replace(&mut self.row.output, output).is_empty();
-        if status != self.row.status {
-            self.set_status(now, status);
+        if status != before {
             self.deferred = None;
             return Change::Now;
         }
@@ -122,6 +123,14 @@ impl LocalCheck {
         self.row.status = status;
         let critical = status == Status::Critical;
         self.critical_since = critical.then(|| self.critical_since.unwrap_or(now));
+    }
+
+    /// A program has registered the check again, so it may have just started. The runs of a probe keep their times.
+    pub(crate) fn restart_timers(&mut self, now: Instant) {
+        self.critical_since = (self.row.status == Status::Critical).then_some(now);
+        if let CheckSource::Ttl(ttl) = &mut self.source {
+            ttl.renew(now);
+        }
     }
 
     /// Whether each change of the status is saved. Otherwise a healthy instance would leave DNS when the agent restarts.
@@ -222,15 +231,20 @@ impl Probe {
         self.deadline().is_some_and(|it| it <= now)
     }
 
-    /// Ends the current run. Returns the new result of the check, or `None` if the thresholds keep the old
-    /// one.
-    pub(crate) fn finish(&mut self, now: Instant, outcome: CheckOutcome) -> Option<CheckOutcome> {
+    /// Ends the current run. Returns the new result of the check, or `None` if the thresholds keep the
+    /// `current` status.
+    pub(crate) fn finish(
+        &mut self,
+        now: Instant,
+        current: Status,
+        outcome: CheckOutcome,
+    ) -> Option<CheckOutcome> {
         assert!(self.run.is_some(), "the check is not running");
         self.run = None;
         // The interval begins at the end of a run, so that slow checks have the same pause as fast ones.
         let is_eager = now < self.eager_until && outcome.status == Status::Critical;
         self.due = now + if is_eager { EAGER_INTERVAL.min(self.interval) } else { self.interval };
-        let status = self.thresholds.count(outcome.status)?;
+        let status = self.thresholds.count(current, outcome.status)?;
         Some(CheckOutcome { status, ..outcome })
     }
 }
@@ -251,8 +265,8 @@ impl Thresholds {
         }
     }
 
-    /// Counts a result. Returns the new status, or `None` if the old one stays.
-    fn count(&mut self, status: Status) -> Option<Status> {
+    /// Counts a result. Returns the new status, or `None` if the `current` one stays. A failure never improves it.
+    fn count(&mut self, current: Status, status: Status) -> Option<Status> {
         if status != Status::Critical {
             self.failures = 0;
             self.successes = self.successes.saturating_add(1);
@@ -263,7 +277,7 @@ impl Thresholds {
         if self.failures_before_critical <= self.failures {
             return Some(status);
         }
-        (self.failures_before_warning <= self.failures).then_some(Status::Warning)
+        (self.failures_before_warning <= self.failures).then_some(current.max(Status::Warning))
     }
 }
 

@@ -102,7 +102,7 @@ impl LocalServices {
         let check = self.tables.checks.get_mut(&id).expect("each run belongs to an existing check");
         let CheckSource::Probe(probe) = &mut check.source else { panic!("{id} is not a probe") };
         let is_save_due = probe.take_save_due(now);
-        if let Some(outcome) = probe.finish(now, outcome) {
+        if let Some(outcome) = probe.finish(now, check.row.status, outcome) {
             let len_max = check.output_max + OUTPUT_PREFIX_MAX;
             let output = truncate(&outcome.output, len_max);
             self.observe(now, &id, CheckOutcome { output, ..outcome });
@@ -380,7 +380,7 @@ impl LocalServices {
             self.tables
                 .checks
                 .values()
-                .all(|it| { it.critical_since.is_some() == (it.row.status == Status::Critical) })
+                .all(|it| it.critical_since.is_none() || it.row.status == Status::Critical)
         );
         debug_assert!(self.tables.checks.iter().all(|(id, it)| {
             it.timer.is_none_or(|at| self.timers.contains(&(at, id.clone())))

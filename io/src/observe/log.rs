@@ -142,7 +142,7 @@ fn report_change(change: &Change) {
     }
 }
 
-const NOT_IN_DNS: &str = "DNS cannot find a name with a dot or above 63 bytes";
+const NOT_IN_DNS: &str = "DNS cannot find a name with a dot, a space, a backslash, a character outside ASCII, or above 63 bytes";
 const FILE_PURGED: &str = "a registration in the data directory was removed";
 
 fn report_agent(event: &agent::Event) {

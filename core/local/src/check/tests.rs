@@ -24,11 +24,17 @@ fn thresholds_delay_changes_of_the_status() {
         ("a warning counts as a success", (2, 0, 0), "pwcwpcww", "pwc-pc-w"),
         ("successes in a row", (3, 0, 0), "cppcppp", "c--c--p"),
         ("a warning before critical", (0, 2, 4), "pccccc", "p-wwcc"),
+        ("a failure does not improve the status", (5, 1, 3), "cpccc", "c-ccc"),
         ("no threshold for warnings", (0, 0, 3), "pcccc", "p--cc"),
     ];
     for (name, (passing, warning, critical), results, want) in cases {
         let mut thresholds = Thresholds::new(&definition(passing, warning, critical));
-        let got = results.chars().map(|it| thresholds.count(status(it)).map_or('-', letter));
+        let mut current = Status::Critical;
+        let got = results.chars().map(|it| {
+            let new = thresholds.count(current, status(it));
+            current = new.unwrap_or(current);
+            new.map_or('-', letter)
+        });
         assert_eq!(got.collect::<String>(), want, "{name}: {results}");
     }
 }
@@ -53,9 +59,8 @@ fn the_status_after_a_sequence_of_results_is_that_of_the_original() {
         let mut thresholds = Thresholds::new(&definition(passing, 0, critical));
         let mut got = want[..1].to_owned();
         for result in results.chars() {
-            let new = thresholds.count(status(result));
-            let old = got.chars().last();
-            got.extend(new.map(letter).or(old));
+            let old = status(got.chars().last().unwrap());
+            got.push(letter(thresholds.count(old, status(result)).unwrap_or(old)));
         }
         assert_eq!(got, want, "{passing} {critical} {results}");
     }

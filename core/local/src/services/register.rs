@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use tribune_base::text::is_dns_label;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::catalog::NODE_MAINTENANCE;
 use tribune_state::{Check, Status};
@@ -349,9 +350,8 @@ impl LocalServices {
             // The configuration has not changed. Keep the row, because its tags may be from the catalog.
             return;
         }
-        if (row.name.contains('.') || 63 < row.name.len())
-            && !self.tables.services.contains_key(&id)
-        {
+        let is_new = self.tables.services.get(&id).is_none_or(|it| it.row.name != row.name);
+        if is_new && !is_dns_label(&row.name) {
             self.event(Event::NotInDns { service: row.name.clone() });
         }
         self.write_file(origin, persist::service_path(&id), || persist::service(&definition));
@@ -367,8 +367,8 @@ impl LocalServices {
     }
 
     /// Adds or replaces a check. An existing check keeps its status and output, even if the definition has
-    /// another kind or status: that status is only for new checks. A check with the same definition also
-    /// keeps its timers.
+    /// another kind or status: that status is only for new checks. Its TTL and its time until the
+    /// deregistration begin again, unless the configuration or a container only repeats the definition.
     pub(super) fn put_check(
         &mut self,
         now: Instant,
@@ -382,6 +382,10 @@ impl LocalServices {
             && old.definition == definition
         {
             old.origin = origin;
+            if origin == Origin::Api {
+                old.restart_timers(now);
+                self.schedule(&id);
+            }
             return;
         }
         let mut row = self.row(&definition, kind.name());
@@ -405,12 +409,15 @@ impl LocalServices {
             origin,
             source,
             deregister_after,
-            critical_since: self.tables.checks.get(&id).and_then(|it| it.critical_since),
+            critical_since: None,
             deferred: None,
             timer: None,
             row,
         };
-        check.set_status(now, check.row.status);
+        let awaits_result = matches!(check.source, CheckSource::Ttl(_) | CheckSource::Probe(_));
+        if !awaits_result || self.tables.checks.contains_key(&id) {
+            check.set_status(now, check.row.status);
+        }
         self.insert_check(check);
     }
 

@@ -135,10 +135,10 @@ impl Service<'_> {
         !self.is_built_in() && self.frame.may_write(Resource::Service, self.name)
     }
 
-    /// `None`: the name is not one label. DNS would take what precedes a dot for a tag.
+    /// `None`: the name is not one label.
     fn dns(&self) -> Option<String> {
-        let is_label = !self.name.contains('.') && self.name.len() < 64;
-        is_label.then(|| format!("{}.service.{}.{}", self.name, self.frame.datacenter, self.domain))
+        let name = || format!("{}.service.{}.{}", self.name, self.frame.datacenter, self.domain);
+        tribune_base::text::is_dns_label(self.name).then(name)
     }
 
     /// `name` is that of the service, as it stands in a URL.
@@ -193,7 +193,7 @@ impl Service<'_> {
                 div {
                     dt { "DNS" }
                     @if let Some(dns) = dns { dd { code { (dns) } " " (copy(&dns, "name")) } }
-                    @else { dd { "None, because the name has a dot or more than 63 bytes" } }
+                    @else { dd { "None, because the name has a dot, a space, a character outside ASCII, or more than 63 bytes" } }
                 }
             }
         }

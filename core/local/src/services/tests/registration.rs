@@ -282,6 +282,39 @@ fn a_service_is_deregistered_after_it_was_critical_for_too_long() {
 }
 
 #[test]
+fn the_time_until_the_deregistration_begins_with_the_first_result_and_with_each_registration() {
+    let body = |notes| {
+        format!(
+            r#"{{"Name":"web","Check":{{"TTL":"100s","Notes":"{notes}","DeregisterCriticalServiceAfter":"90s"}}}}"#
+        )
+    };
+    let mut agent = TestAgent::new();
+    agent.register_service(&body("same"));
+    agent.advance(100);
+    for notes in ["same", "same", "new"] {
+        agent.advance(85);
+        assert!(agent.local.service("web").is_some(), "before {notes}");
+        agent.register_service(&body(notes));
+    }
+    agent.advance(85);
+    assert!(agent.local.service("web").is_some());
+    agent.advance(40);
+    assert!(agent.local.service("web").is_none());
+}
+
+#[test]
+fn a_second_registration_restarts_the_ttl() {
+    let mut agent = TestAgent::new();
+    for _ in 0..3 {
+        agent.register_check(r#"{"Name":"c","TTL":"10s","Status":"passing"}"#);
+        agent.advance(9);
+        assert_eq!(agent.status("c"), Status::Passing);
+    }
+    agent.advance(2);
+    assert_eq!(agent.status("c"), Status::Critical);
+}
+
+#[test]
 fn maintenance_adds_a_check_to_the_node_or_service() {
     let mut agent = TestAgent::new();
     agent.register_service(r#"{"Name":"web"}"#);

@@ -7,6 +7,7 @@ mod configuration;
 mod expiry;
 mod health;
 mod kv_replication;
+mod orphans;
 mod source;
 mod tombstone;
 

@@ -21,15 +21,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use tribune_base::bug;
-use tribune_base::id::{Index, NodeId, ServerId};
+use tribune_base::id::{Index, NodeId, ServerId, SessionId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, Status as MemberStatus};
 use tribune_state::catalog::{Name, SERF_HEALTH, fold};
 use tribune_state::{
-    Check, Command, Deregistration, Entry, Node, Reader, Registration, Service, Status,
+    Check, Command, Deregistration, Entry, Node, Reader, Registration, Service, Status, session,
 };
 
-use super::LeaderContext;
+use super::{LeaderContext, orphans};
 use crate::config::{Config, SEGMENT_META};
 use crate::membership::ServerTags;
 use crate::server::AGENT_FAILED;
@@ -78,6 +78,15 @@ impl CatalogSync {
         self.uncompared = other_members(leader).map(|it| Arc::clone(&it.name)).collect();
         self.compare_slice(leader);
         self.compare_unknown(leader);
+        let orphans = orphans::all(leader.replica.view().all());
+        self.end_sessions(leader, orphans);
+    }
+
+    fn end_sessions(&mut self, leader: &mut LeaderContext<'_>, sessions: Vec<SessionId>) {
+        for part in sessions.chunks(SLICE_LEN) {
+            let commands = part.iter().map(|it| Command::from(session::Command::Destroy(*it)));
+            self.propose(leader, commands.collect::<Vec<_>>());
+        }
     }
 
     fn compare_slice(&mut self, leader: &mut LeaderContext<'_>) {
@@ -211,21 +220,23 @@ impl CatalogSync {
         failure_if_passing(leader, known.filter(|it| it.id.is_some_and(|id| id != member.id))?)
     }
 
-    /// Compares the members again whose agents have written their nodes.
+    /// Compares the members again whose agents have written their nodes, and ends the sessions of removed nodes.
     pub(super) fn on_applied(&mut self, leader: &mut LeaderContext<'_>) {
         let state = leader.replica.view();
         let (log, after) =
             (state.catalog_changes(), std::mem::replace(&mut self.searched, state.index()));
-        if self.awaited.is_empty() {
-            return;
-        }
-        let names = if log.covers(after) {
-            let written = log.back_to(after).filter(|it| it.node(state.all()).is_some());
-            written.filter_map(|it| self.awaited.remove(&fold(it.node_name()))).collect()
+        let (mut names, mut orphans) = (Vec::new(), Vec::new());
+        if log.covers(after) {
+            for change in log.back_to(after).filter(|it| it.node(state.all()).is_some()) {
+                names.extend(self.awaited.remove(&fold(change.node_name())));
+                orphans.extend(orphans::of_node(state.all(), change.node_name()));
+            }
         } else {
-            std::mem::take(&mut self.awaited).into_values().collect()
-        };
+            names.extend(std::mem::take(&mut self.awaited).into_values());
+            orphans = orphans::all(state.all());
+        }
         self.compare_named(leader, names);
+        self.end_sessions(leader, orphans);
     }
 
     /// Marks nodes as failed, and later deregisters them, if they were members but are not in the pool.
@@ -474,7 +485,7 @@ fn own_registration(config: &Config) -> Registration {
 }
 
 fn deregister(node: String) -> Command {
-    // Sessions that only have a TTL do not depend on the agent.
+    // A session that only has a TTL does not depend on the agent. The leader ends the others afterwards.
     Command::from(Deregistration { node, keep_sessions: true, ..Deregistration::default() })
 }
 

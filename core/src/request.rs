@@ -197,7 +197,8 @@ impl<A: Answers> Arrival<'_, A> {
                 forward(rpc::Request::Http(request), recipient, there.wait)
             }
             plan if !view.is_server => {
-                forward(rpc::Request::Http(owned()), Recipient::AnyServer, plan.wait())
+                let request = plan.forwarded(request, &view.context);
+                forward(rpc::Request::Http(request), Recipient::AnyServer, plan.wait())
             }
             Plan::OtherAgent(name) => {
                 forward(rpc::Request::Http(owned()), Recipient::Agent(name), Duration::ZERO)

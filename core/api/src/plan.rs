@@ -202,6 +202,16 @@ impl Plan {
         }
     }
 
+    /// The request that a client agent forwards to a server. A prepared query may find its instances in another
+    /// datacenter, so it says whether this agent translates addresses.
+    pub fn forwarded(&self, request: &Request<'_>, context: &Context) -> OwnedRequest {
+        if matches!(self, Self::Read(read) if read.query.execution().is_some()) {
+            wan::marked(request, context)
+        } else {
+            request.to_owned(&context.node)
+        }
+    }
+
     /// Whether another agent may ask this one to execute the plan on itself. These plans only take services
     /// and nodes out of use or back, diagnose, or continue a download. A registration is not among them,
     /// because its checks can run programs.
@@ -223,12 +233,7 @@ impl Remote {
     /// The request for the other datacenter. With `translate_wan_addrs`, a parameter requests the
     /// addresses tagged `wan`.
     pub fn addressed(&self, request: &Request<'_>, context: &Context) -> OwnedRequest {
-        let mut request = request.to_owned(&context.node);
-        if context.translate_wan_addrs {
-            let separator = if request.query.is_empty() { "" } else { "&" };
-            request.query = format!("{}{separator}{}", request.query, wan::PARAMETER);
-        }
-        request
+        wan::marked(request, context)
     }
 }
 

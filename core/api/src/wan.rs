@@ -6,10 +6,22 @@
 
 use tribune_state::{HealthInstance, Instance, Node, NodeServices, Service};
 
+use crate::plan::Context;
+use crate::wire::http::{OwnedRequest, Request};
 use crate::wire::json::{Json, Render};
 
-/// Marks a request for the addresses of other datacenters.
+/// Marks a request for the addresses of other datacenters. Its value is the client's own one, or empty in earlier releases.
 pub(crate) const PARAMETER: &str = "translate-wan-addrs";
+
+/// The request of a client for another agent, with the mark if this agent translates addresses.
+pub(crate) fn marked(request: &Request<'_>, context: &Context) -> OwnedRequest {
+    let mut request = request.to_owned(&context.node);
+    if context.translate_wan_addrs {
+        let separator = if request.query.is_empty() { "" } else { "&" };
+        request.query = format!("{}{separator}{PARAMETER}={}", request.query, context.datacenter);
+    }
+    request
+}
 
 /// A row, or several, that can be shown to clients in other datacenters.
 pub(crate) trait Translate: Render {
@@ -50,6 +62,12 @@ impl<T: Translate> Translate for &T {
 impl Translate for Node {
     fn render_wan(&self, json: &mut Json) {
         node(self).render(json);
+    }
+}
+
+impl Translate for Service {
+    fn render_wan(&self, json: &mut Json) {
+        service(self).render(json);
     }
 }
 

@@ -64,10 +64,13 @@ pub(super) fn port(service: &Service, wan_addresses: bool) -> i64 {
 
 /// The own address of `service`; `None` if it uses the address of its node.
 pub(super) fn of_service(service: &Service, kind: RecordKind, wan_addresses: bool) -> Option<&str> {
-    let tagged = service.tagged_addresses.as_ref();
-    let tagged =
-        tagged.and_then(|it| tagged_for(it, kind, wan_addresses, |it| it.address.as_str()));
-    tagged.or(Some(service.address.as_str())).filter(|it| !it.is_empty())
+    let tags = service.tagged_addresses.as_ref();
+    let tagged = tags.and_then(|it| tagged_for(it, kind, wan_addresses, |it| it.address.as_str()));
+    let address = tagged.unwrap_or(&service.address);
+    // An agent copies the own address to `wan_ipv4` or `wan_ipv6`. That does not belong to the port of `wan`.
+    let wan =
+        tags.filter(|_| wan_addresses && address == service.address).and_then(|it| it.get("wan"));
+    [wan.map_or("", |it| &it.address), address].into_iter().find(|it| !it.is_empty())
 }
 
 /// The tagged address for a question of type `kind`. Nodes with addresses of both IP versions
@@ -89,6 +92,17 @@ fn tagged_for<T>(
     // The tag `wan` may contain a name.
     let any = || tagged.get("wan").map(&address).filter(|it| !it.is_empty());
     ["wan_ipv6", "wan_ipv4"].iter().find_map(of_kind).or_else(any).or_else(lan)
+}
+
+#[test]
+fn the_tag_wan_of_a_service_precedes_the_copy_of_its_own_address() {
+    let at = |address: &str, port| tribune_state::ServiceAddress { address: address.into(), port };
+    let tags = [("wan_ipv4", at("10.9.0.2", 6379)), ("wan", at("198.51.100.9", 16379))];
+    let tagged_addresses = Some(tags.map(|(tag, it)| (tag.to_owned(), it)).into());
+    let it =
+        Service { address: "10.9.0.2".into(), port: 6379, tagged_addresses, ..Service::default() };
+    let pair = |wan| (of_service(&it, RecordKind::Srv, wan), port(&it, wan));
+    assert_eq!([true, false].map(pair), [(Some("198.51.100.9"), 16379), (Some("10.9.0.2"), 6379)]);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! The selection of instances for an answer.
 
+use serde_json::Value;
 use tribune_base::bug;
 use tribune_state::mesh::Route;
 use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
 
 use super::Config;
+use crate::v1::catalog::place;
 
 /// An instance that clients may use.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +17,8 @@ pub(super) struct Candidate<'a> {
     pub service: &'a Service,
     /// The worst status of the checks of the instance and of its node: passing or warning.
     pub status: Status,
+    /// The one of its `Ports` that the question names.
+    pub named_port: Option<i64>,
 }
 
 /// The instances of `service` that clients may use, only those with `tag` if there is one. Upper
@@ -43,12 +47,31 @@ pub(super) fn usable<'a>(
     tag: Option<&str>,
 ) -> impl Iterator<Item = Candidate<'a>> {
     instances.filter_map(move |(it @ Instance { node, service }, status)| {
-        let has_tag =
-            tag.is_none_or(|tag| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)));
+        let named_port = match tag {
+            Some(tag) if !has_tag(service, tag) => Some(named_port(service, tag)?),
+            Some(_) | None => None,
+        };
         let is_kept = status == Status::Critical && snapshot.keeps_critical(it);
         let status = if is_kept { Status::Passing } else { status };
-        (has_tag && is_usable(status, config)).then_some(Candidate { node, service, status })
+        is_usable(status, config).then_some(Candidate { node, service, status, named_port })
     })
+}
+
+fn has_tag(service: &Service, tag: &str) -> bool {
+    service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
+}
+
+/// The port that the labels `[tag.]name.port` select, if the instance has that tag and a port of that name.
+fn named_port(service: &Service, labels: &str) -> Option<i64> {
+    let labels = labels.strip_suffix(".port")?;
+    let name = match labels.rsplit_once('.') {
+        Some((tag, name)) => has_tag(service, tag).then_some(name)?,
+        None => labels,
+    };
+    let ports = place::ports(service)?;
+    let has_name =
+        |it: &&Value| it["Name"].as_str().is_some_and(|it| it.eq_ignore_ascii_case(name));
+    ports.as_array()?.iter().find(has_name)?["Port"].as_i64()
 }
 
 fn is_usable(status: Status, config: &Config) -> bool {
@@ -64,7 +87,7 @@ impl<'a> Candidate<'a> {
     /// The instance with its status.
     pub(super) fn of(instance: &HealthInstance<'a>) -> Self {
         let status = aggregate(instance.checks.iter().copied());
-        Self { node: instance.node, service: instance.service, status }
+        Self { node: instance.node, service: instance.service, status, named_port: None }
     }
 
     /// The weight for load balancing.

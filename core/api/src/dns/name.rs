@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   [tag.]web.service[.dc1].consul      instances of a service; a tag may have dots
+//!   grpc.port.web.service[.dc1].consul  those that have a port of this name, which is parsed like a tag
 //!   _web._tag.service[.dc1].consul      the same in the form of RFC 2782; `_tcp` stands for any tag
 //!   _web._tag[.dc1].consul              the same, for SRV records only
 //!   web.connect[.dc1].consul            the proxies of a service; `ingress`: its gateways

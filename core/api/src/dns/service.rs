@@ -66,10 +66,13 @@ pub(super) fn hosts(
 ) {
     let mut described: BTreeSet<&str> = BTreeSet::new();
     let mut named: BTreeSet<String> = BTreeSet::new();
-    let mut seen: BTreeSet<(&str, &str, i64)> = BTreeSet::new();
+    let mut seen: BTreeSet<(&str, String, u16)> = BTreeSet::new();
     for candidate in candidates {
-        let Candidate { node, service, .. } = candidate;
-        let key = (node.name.as_str(), service.address.as_str(), service.port);
+        let node = candidate.node;
+        let (address, is_node) =
+            registered(&candidate, RecordKind::Srv, name, zone.config.wan_addresses);
+        let (target, port) = host_and_port(zone, &candidate, (address, is_node));
+        let key = (node.name.as_str(), target.clone(), port);
         if seen.contains(&key) {
             continue;
         }
@@ -79,9 +82,6 @@ pub(super) fn hosts(
         }
         seen.insert(key);
 
-        let (address, is_node) =
-            registered(&candidate, RecordKind::Srv, name, zone.config.wan_addresses);
-        let (target, port) = host_and_port(zone, &candidate, (address, is_node));
         let rows = &mut answer.additionals;
         // Several instances can have the same host.
         if named.insert(target.clone()) {
@@ -110,7 +110,7 @@ pub(super) fn hosts(
 /// The host and the port in the SRV record of an instance with this [`registered`] address.
 fn host_and_port(
     zone: &Zone<'_>,
-    Candidate { node, service, .. }: &Candidate<'_>,
+    Candidate { node, service, named_port, .. }: &Candidate<'_>,
     (address, is_node): (Target<'_>, bool),
 ) -> (String, u16) {
     let host = match address {
@@ -118,7 +118,8 @@ fn host_and_port(
         Target::Ip(address) => zone.address_name(address),
         Target::Host(host) => host.to_owned(),
     };
-    (host, u16::try_from(host::port(service, zone.config.wan_addresses)).unwrap_or(0))
+    let port = named_port.unwrap_or_else(|| host::port(service, zone.config.wan_addresses));
+    (host, u16::try_from(port).unwrap_or(0))
 }
 
 /// Where the record of an instance leads.

@@ -29,6 +29,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{self, Consistency, Context, Plan, Read, WriteAnswer};
 use crate::v1::acl::HIDDEN;
 use crate::v1::coordinate::Coordinates;
+use crate::wan;
 use crate::wire::error::{Error, uuid_error_text};
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 pub use crate::wire::http::QuerySource;
@@ -218,7 +219,10 @@ fn execute(name: &str, ask: &Ask<'_>) -> Result<Plan, Error> {
             Error::bad(format!("Error parsing 'connect' value: {why}"))
         })?,
     };
+    let translates = ask.request.agent.is_none() && ask.context.translate_wan_addrs;
+    let own = translates.then_some(ask.context.datacenter.as_str());
     let execution = Execution {
+        wan_addresses_outside: ask.param(wan::PARAMETER).or(own).map(str::to_owned),
         name: name.to_owned(),
         limit: limit(ask)?,
         near: ask.filled("near").unwrap_or_default().to_owned(),

@@ -45,6 +45,8 @@ pub struct Execution {
     /// Determines the order of instances with equal distance. It is random for each request, to
     /// spread the load.
     pub seed: u64,
+    /// The client's datacenter, if it wants the addresses tagged `wan` for the instances of others.
+    pub wan_addresses_outside: Option<String>,
 }
 
 /// A prepared query with the variables of its template replaced.
@@ -243,7 +245,7 @@ impl Executed<'_> {
         Ok(if execution.rows {
             Answer::new(Content::None, self.encode(limit)?)
         } else {
-            render::executed(self, execution.consistency, limit)?.into()
+            render::executed(self, execution, limit)?.into()
         })
     }
 }

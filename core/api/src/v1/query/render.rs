@@ -3,9 +3,10 @@
 use tribune_state::HealthInstance;
 use tribune_state::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 
-use super::execute::Executed;
+use super::execute::{Executed, Execution};
 use crate::limits::{Exceeded, Limit};
 use crate::plan::Consistency;
+use crate::wan::Translated;
 use crate::wire::json::{Json, List, Or, object};
 
 object! { PreparedQuery, it =>
@@ -65,31 +66,36 @@ pub(super) fn explained(query: &PreparedQuery, consistency: Consistency) -> Json
 /// The answer to `execute`.
 pub(super) fn executed(
     it: &Executed<'_>,
-    consistency: Consistency,
+    execution: &Execution,
     limit: Limit,
 ) -> Result<Json, Exceeded> {
+    let wan = execution.wan_addresses_outside.as_ref().is_some_and(|own| own != it.datacenter);
     let document = object! {
         "Service": it.query.service.service,
-        "Nodes": List(it.instances.iter().map(Found)),
+        "Nodes": List(it.instances.iter().map(|row| Found { row, wan })),
         "DNS": object! { "TTL": it.query.dns_ttl },
         "Datacenter": it.datacenter,
         "Failovers": it.failovers,
         "Index": 0_u64,
         "LastContact": 0_u64,
         "KnownLeader": true,
-        "ConsistencyLevel": level(consistency),
+        "ConsistencyLevel": level(execution.consistency),
     };
     Json::limited(&document, limit)
 }
 
 /// An instance as `execute` shows it: the original writes `null` instead of an empty list of
 /// checks.
-struct Found<'a>(&'a HealthInstance<'a>);
+struct Found<'a> {
+    row: &'a HealthInstance<'a>,
+    /// Whether to show the addresses for other datacenters.
+    wan: bool,
+}
 
 object! { Found<'_>, it =>
-    "Node": it.0.node,
-    "Service": it.0.service,
-    "Checks": Some(&it.0.checks).filter(|it| !it.is_empty()),
+    "Node": Translated { row: it.row.node, wan: it.wan },
+    "Service": Translated { row: it.row.service, wan: it.wan },
+    "Checks": Some(&it.row.checks).filter(|it| !it.is_empty()),
 }
 
 const fn level(consistency: Consistency) -> &'static str {

@@ -15,6 +15,7 @@
 //! A selector is the path of a field in the answer. If the path contains a list of structures, one
 //! element that matches is enough.
 
+mod escape;
 mod eval;
 mod parse;
 mod row;

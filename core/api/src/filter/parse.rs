@@ -1,5 +1,6 @@
 //! The parser of filters.
 
+use super::escape::{self, UnknownEscape};
 use super::{DEPTH_MAX, Expression, FilterError, TEXT_LEN_MAX, Test};
 use crate::regexp::{Cost, compile_within};
 
@@ -92,8 +93,14 @@ impl Parser<'_> {
             return Ok(if negated { Test::NotContains(value) } else { Test::Contains(value) });
         }
         if self.keyword("matches") {
-            let value = self.value()?;
-            let regex = compile_within(&value, &mut self.cost).map_err(FilterError::Regex)?;
+            let start = self.at;
+            let pattern = self.value_with(UnknownEscape::Stays)?;
+            // Earlier releases dropped each such backslash, so they accepted a pattern like `\q`.
+            self.at = start;
+            let earlier = self.value()?;
+            let regex = compile_within(&pattern, &mut self.cost)
+                .or_else(|error| compile_within(&earlier, &mut self.cost).or(Err(error)))
+                .map_err(FilterError::Regex)?;
             return Ok(if negated { Test::NotMatches(regex) } else { Test::Matches(regex) });
         }
         if negated {
@@ -121,7 +128,7 @@ impl Parser<'_> {
             if self.take('.') {
                 parts.push(self.key()?);
             } else if self.take('[') {
-                parts.push(self.quoted()?);
+                parts.push(self.quoted(UnknownEscape::LosesBackslash)?);
                 if !self.take(']') {
                     return Err(self.expected("\"]\""));
                 }
@@ -132,9 +139,13 @@ impl Parser<'_> {
     }
 
     fn value(&mut self) -> Result<String, FilterError> {
+        self.value_with(UnknownEscape::LosesBackslash)
+    }
+
+    fn value_with(&mut self, unknown: UnknownEscape) -> Result<String, FilterError> {
         self.skip_space();
         match self.peek() {
-            Some('"' | '`') => self.quoted(),
+            Some('"' | '`') => self.quoted(unknown),
             Some('-' | '0'..='9') => self.number(),
             Some(it) if it.is_ascii_alphabetic() => {
                 let start = self.at;
@@ -149,7 +160,7 @@ impl Parser<'_> {
     }
 
     /// Parses a text in quotes with escapes, or in backquotes without.
-    fn quoted(&mut self) -> Result<String, FilterError> {
+    fn quoted(&mut self, unknown: UnknownEscape) -> Result<String, FilterError> {
         if self.take('`') {
             let rest = &self.text[self.at..];
             let Some(len) = rest.find('`') else { return Err(self.expected("\"`\"")) };
@@ -159,23 +170,16 @@ impl Parser<'_> {
         if !self.take('"') {
             return Err(self.expected("a quoted text"));
         }
-        let mut text = String::new();
+        let start = self.at;
         loop {
             let Some(it) = self.peek() else { return Err(self.expected("\"\\\"\"")) };
             self.at += it.len_utf8();
             match it {
-                '"' => return Ok(text),
+                '"' => return Ok(escape::decode(&self.text[start..self.at - 1], unknown)),
                 '\\' => {
-                    let escaped = self.peek().ok_or_else(|| self.expected("an escape"))?;
-                    self.at += escaped.len_utf8();
-                    text.push(match escaped {
-                        'n' => '\n',
-                        'r' => '\r',
-                        't' => '\t',
-                        other => other,
-                    });
+                    self.at += self.peek().ok_or_else(|| self.expected("an escape"))?.len_utf8()
                 }
-                other => text.push(other),
+                _ => {}
             }
         }
     }

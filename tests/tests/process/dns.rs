@@ -144,10 +144,24 @@ fn a_failure_has_an_opt_record_if_the_question_has_one() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
+fn the_log_names_a_silent_recursor_while_the_next_one_answers() {
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let recursors = [silent.local_addr().unwrap(), dns::recursor()];
+    let [first, second] = recursors.map(|it| format!("-recursor={it}"));
+    let agent = Agent::start(&["-dev", &first, &second]);
+    assert_eq!(resolve(&agent, "example.com"), (0, 1, Some(9)));
+    agent.expect_log(&format!("a recursor does not respond: recursor={}", recursors[0]));
+}
+
+#[test]
 fn the_log_and_the_page_of_a_service_say_that_a_name_with_a_dot_is_not_in_dns() {
     let agent = Agent::dev();
     agent.put("/v1/agent/service/register", r#"{"Name":"com.example.Demo"}"#);
     agent.expect_log("DNS cannot find a name with a dot");
     let page = agent.get("/ui/dc1/services/com.example.Demo");
     assert!(page.text().contains("the name has a dot") && !page.text().contains("dig @"));
+    agent.put("/v1/agent/service/register", r#"{"Name":"订单"}"#);
+    eventually("the log has both", || agent.log().matches("DNS cannot find").count() == 2);
+    assert!(!agent.get("/ui/dc1/services/%E8%AE%A2%E5%8D%95").text().contains("dig @"));
 }

@@ -17,6 +17,7 @@ mod costly;
 mod encode;
 mod recursor;
 mod repeat;
+mod silence;
 pub mod srv;
 mod tcp;
 mod udp;

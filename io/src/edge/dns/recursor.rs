@@ -15,7 +15,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UdpSocket;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 use tracing::debug;
@@ -24,6 +24,7 @@ use tribune_api::dns::{Config, Rcode, Recursors};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
+use super::silence::Silence;
 use super::wire::{HEADER_LEN, first_question, len_max, rcode, write_name};
 use super::{ReceivedQuestion, Source, Transport};
 use crate::entropy;
@@ -34,6 +35,9 @@ use crate::net;
 pub struct Recursion {
     /// A permit for each question that may still be sent.
     permits: Semaphore,
+    /// A permit for each question that may wait for one of those.
+    places: Semaphore,
+    silence: Silence,
     /// The sockets of the questions in progress. If a question arrives from one of them, this agent is
     /// configured as its own recursor.
     origins: Mutex<Vec<Origin>>,
@@ -110,8 +114,13 @@ fn is_for_recursors(request: &Message, unknown: bool, config: &Config) -> bool {
 
 impl Default for Recursion {
     fn default() -> Self {
-        let permits = Semaphore::new(IN_PROGRESS_MAX);
-        Self { permits, origins: Mutex::default(), failures: Mutex::default() }
+        Self {
+            permits: Semaphore::new(IN_PROGRESS_MAX),
+            places: Semaphore::new(WAITING_MAX),
+            silence: Silence::default(),
+            origins: Mutex::default(),
+            failures: Mutex::default(),
+        }
     }
 }
 
@@ -230,9 +239,8 @@ impl Recursion {
         if self.failures().iter().any(|(_, it)| *it == question) {
             return None;
         }
-        // Fail at once if too many questions are in progress, because the client repeats its question. This
-        // is not a failure of the recursors, so do not remember it.
-        let _permit = self.permits.try_acquire().ok()?;
+        // Without a permit, the recursors have not failed, so there is nothing to remember.
+        let _permit = self.permit(recursors).await?;
         let response = self.ask_each(packet, transport, recursors).await;
         if response.is_none() {
             let mut failures = self.failures();
@@ -242,6 +250,16 @@ impl Recursion {
             failures.push_back((Instant::now(), question));
         }
         response
+    }
+
+    /// The permit to send a question. If a recursor has just fallen silent, the questions in progress end after its
+    /// timeout, and the next recursor answers the waiting ones.
+    async fn permit(&self, recursors: &Recursors) -> Option<SemaphorePermit<'_>> {
+        if let Ok(permit) = self.permits.try_acquire() {
+            return Some(permit);
+        }
+        let _place = self.places.try_acquire().ok().filter(|_| 1 < recursors.addrs.len())?;
+        time::timeout(WAIT_MAX, self.permits.acquire()).await.ok()?.ok()
     }
 
     /// Asks one recursor after the other. Returns the first response that is not an error.
@@ -255,6 +273,7 @@ impl Recursion {
         if recursors.random {
             Rng::new(entropy::draw().ok()? as u64).shuffle(&mut addrs);
         }
+        self.silence.move_to_end(&mut addrs);
         for addr in addrs {
             let id = entropy::draw().ok()? as u16;
             packet[..2].copy_from_slice(&id.to_be_bytes());
@@ -265,10 +284,15 @@ impl Recursion {
                 }
             };
             match time::timeout(recursors.timeout, response).await {
-                Ok(Ok(response)) if is_definite(&response) => return Some(response),
-                Ok(Ok(response)) => debug!(%addr, rcode = rcode(&response), "a recursor failed"),
-                Ok(Err(error)) => debug!(%addr, %error, "cannot send a question to a recursor"),
-                Err(_) => debug!(%addr, "a recursor did not respond in time"),
+                Ok(Ok(response)) => {
+                    self.silence.on_response(addr);
+                    if is_definite(&response) {
+                        return Some(response);
+                    }
+                    debug!(%addr, rcode = rcode(&response), "a recursor failed");
+                }
+                Ok(Err(error)) => self.silence.on_failure(addr, &error),
+                Err(_) => self.silence.on_failure(addr, &io::ErrorKind::TimedOut.into()),
             }
         }
         None
@@ -397,9 +421,12 @@ fn is_definite(response: &[u8]) -> bool {
     rcode(response).is_some_and(|it| [Rcode::NoError as u8, Rcode::NxDomain as u8].contains(&it))
 }
 
-/// The maximum number of questions in progress. Further ones fail, so that enough sockets remain for other
-/// parts of the agent.
+/// The maximum number of questions in progress, so that enough sockets remain for other parts of the agent.
 pub(super) const IN_PROGRESS_MAX: usize = 256;
+
+/// How many further questions may wait, and for how long. Resolvers give up after five seconds.
+const WAITING_MAX: usize = 4_096;
+const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum number and age of remembered failures. RFC 9520 requires at least one second.
 const FAILURES_MAX: usize = 256;

@@ -430,3 +430,20 @@ async fn local_questions_do_not_wait_for_recursors() {
     }
     assert_eq!((answered, failed), (IN_PROGRESS_MAX + 9, 9));
 }
+
+#[tokio::test]
+async fn no_question_of_a_burst_fails_while_the_first_of_two_recursors_is_silent() {
+    let recursors = [Recursor::start(silent).await, Recursor::start(answering).await];
+    let (server, mut lookups) = (Arc::new(start(&recursors.each_ref()).await), JoinSet::new());
+    for count in 0..IN_PROGRESS_MAX + 44 {
+        let (server, name) = (Arc::clone(&server), format!("{count}.example.com."));
+        lookups.spawn(async move { ask(&server, &name, RecordType::A).await });
+        // A burst without pauses would overflow the buffers of the sockets.
+        if count % 8 == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+    for answer in lookups.join_all().await {
+        assert_eq!(answer.metadata.response_code, ResponseCode::NoError);
+    }
+}

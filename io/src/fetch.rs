@@ -6,7 +6,7 @@ mod address;
 mod exchange;
 mod proxy;
 
-use std::fmt::Display;
+use std::io;
 
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -17,7 +17,7 @@ use tribune_base::time::Duration;
 use tribune_local::definition::Tls;
 use url::Url;
 
-use crate::tls::Connector;
+use crate::tls::{self, Connector};
 
 /// A request, and how to treat its response.
 #[derive(Clone, Debug, Default)]
@@ -103,7 +103,11 @@ impl Request {
         };
         for _ in 0..REDIRECT_COUNT_MAX {
             let (head, mut body) =
-                within(deadline, exchange::start(connector, &self.tls, &hop)).await?;
+                match time::timeout_at(deadline, exchange::start(connector, &self.tls, &hop)).await
+                {
+                    Ok(started) => started.map_err(|it| explain(&*it, &hop.url))?,
+                    Err(_) => return Err(TIMED_OUT.to_owned()),
+                };
             let is_redirect = matches!(head.status.as_u16(), 301 | 302 | 303 | 307 | 308);
             let next = head
                 .headers
@@ -158,14 +162,20 @@ impl Hop {
     }
 }
 
-/// Waits for `future`. Returns a timeout error at the deadline.
-async fn within<T, E: Display>(
-    deadline: Instant,
-    future: impl Future<Output = Result<T, E>>,
-) -> Result<T, String> {
-    match time::timeout_at(deadline, future).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(TIMED_OUT.to_owned()),
+/// The reason why an exchange has failed. The libraries name it only in the source of their errors.
+fn explain(error: &(dyn std::error::Error + 'static), url: &Url) -> String {
+    let cause = match error.downcast_ref::<h2::Error>() {
+        Some(error) => error.get_io(),
+        None => error.source().and_then(|it| it.downcast_ref::<io::Error>()),
+    };
+    match cause {
+        Some(cause) => tls::explain_failure(cause, url.host_str().unwrap_or_default()),
+        None if url.scheme() == "http"
+            && error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) =>
+        {
+            format!("malformed HTTP response: {error}. The server may expect https")
+        }
+        None => error.to_string(),
     }
 }
 

@@ -8,7 +8,9 @@ use url::{ParseError, Position, Url};
 pub(super) fn parse(text: &str, base: Option<&Url>) -> Result<Url, String> {
     let parse = |text: &str| Url::options().base_url(base).parse(text);
     let parsed = match parse(text) {
-        Err(ParseError::EmptyHost) => parse(&text.replacen("//:", "//localhost:", 1)),
+        Err(ParseError::EmptyHost) if !text.contains("//::") => {
+            parse(&text.replacen("//:", "//localhost:", 1))
+        }
         other => other,
     };
     let unsupported = |scheme: &str| format!("unsupported protocol scheme {scheme:?}");
@@ -16,6 +18,13 @@ pub(super) fn parse(text: &str, base: Option<&Url>) -> Result<Url, String> {
         Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(url),
         Ok(url) => Err(unsupported(url.scheme())),
         Err(ParseError::RelativeUrlWithoutBase) => Err(unsupported("")),
+        Err(
+            error @ (ParseError::EmptyHost
+            | ParseError::InvalidIpv6Address
+            | ParseError::InvalidPort),
+        ) => Err(format!(
+            "{error}. Write host:port, with brackets only around an IPv6 address: [::1]:80"
+        )),
         Err(error) => Err(error.to_string()),
     }
 }

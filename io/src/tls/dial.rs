@@ -17,6 +17,10 @@ pub enum ConnectError {
     #[error("dial tcp: address {0}: missing port in address")]
     MissingPort(String),
 
+    /// The address has another mistake.
+    #[error("dial tcp: address {0}: {1}")]
+    Address(String, &'static str),
+
     /// The name has no address, or the resolver cannot be reached.
     #[error("dial tcp: lookup {0}: no such host")]
     Lookup(String),
@@ -61,18 +65,24 @@ async fn first_open(
 
 /// Resolves `host:port`. An empty host is this machine.
 pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectError> {
-    let port = address.rsplit_once(':').filter(|(host, _)| {
-        // An IPv6 address contains colons itself, and has brackets if a port follows.
-        !host.contains(':') || host.starts_with('[') && host.ends_with(']')
-    });
-    if port.is_none() {
-        return Err(ConnectError::MissingPort(address.to_owned()));
-    }
-    if let Some(("", Ok(port))) = port.map(|(host, port)| (host, port.parse::<u16>())) {
+    let (host, port) = split(address)?;
+    if host.is_empty() {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
     }
-    let found = lookup_host(address).await;
-    found.map(Iterator::collect).map_err(|_| ConnectError::Lookup(host(address).to_owned()))
+    let found = lookup_host((host, port)).await;
+    found.map(Iterator::collect).map_err(|_| ConnectError::Lookup(host.to_owned()))
+}
+
+/// Splits `host:port`. Any host may have brackets, and an IPv6 address needs them.
+fn split(address: &str) -> Result<(&str, u16), ConnectError> {
+    let invalid = |reason| ConnectError::Address(address.to_owned(), reason);
+    let Some((written, port)) = address.rsplit_once(':').filter(|_| !address.ends_with(']')) else {
+        return Err(ConnectError::MissingPort(address.to_owned()));
+    };
+    if written.contains(':') && written == host(address) {
+        return Err(invalid("too many colons in address. Write an IPv6 address as [::1]:80"));
+    }
+    Ok((host(address), port.parse().map_err(|_| invalid("invalid port"))?))
 }
 
 /// Describes an error in the words of the original, or else in those of the system.
@@ -96,6 +106,12 @@ pub(super) fn host(address: &str) -> &str {
     host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host)
 }
 
+/// Describes why an open connection to `host` has failed. With TLS 1.3, a refusal of the client arrives only then.
+pub(crate) fn explain_failure(error: &io::Error, host: &str) -> String {
+    let is_of_tls = error.get_ref().is_some_and(|it| it.is::<rustls::Error>());
+    if is_of_tls { explain(error, host) } else { reason(error) }
+}
+
 /// Describes why a handshake with `host` failed, in the words of the original.
 pub(super) fn explain(error: &io::Error, host: &str) -> String {
     use rustls::AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
@@ -113,6 +129,9 @@ pub(super) fn explain(error: &io::Error, host: &str) -> String {
             "tls: {error}. The server may want a client certificate, or offers only what Tribune lacks: TLS \
              before 1.2, CBC ciphers, RSA key exchange, or a P-521 key with TLS 1.2"
         ),
+        rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired) => {
+            "remote error: tls: certificate required".to_owned()
+        }
         rustls::Error::InvalidCertificate(cause) => match cause {
             Certificate::UnknownIssuer => {
                 "x509: certificate signed by unknown authority".to_owned()
@@ -156,4 +175,19 @@ async fn both_ends_of_a_connection_send_keepalives() {
     let dialed = open(listener.local_addr().unwrap()).await.unwrap();
     let (accepted, _) = crate::net::Listener::accept(&listener).await.unwrap();
     assert!([dialed, accepted].iter().all(|it| socket2::SockRef::from(it).keepalive().unwrap()));
+}
+#[test]
+fn an_address_gives_its_host_and_port_or_its_mistake() {
+    for (address, host) in [("a:1", "a"), ("[a]:1", "a"), ("[::1%lo]:1", "::1%lo"), (":1", "")] {
+        assert_eq!(split(address).unwrap(), (host, 1));
+    }
+    let mistakes = [
+        ("a", "missing port"),
+        ("[::1]", "missing port"),
+        ("::1:80", "colons"),
+        ("a:90030", "invalid port"),
+    ];
+    for (address, reason) in mistakes {
+        assert!(split(address).unwrap_err().to_string().contains(reason), "{address}");
+    }
 }

@@ -33,6 +33,7 @@ pub use agents::{AgentTls, IdentityError};
 use credentials::Configs;
 pub use credentials::{Files, FilesError, Material};
 pub use dial::ConnectError;
+pub(crate) use dial::explain_failure;
 pub(crate) use dial::{connect, lookup, reason};
 pub use https::{Accepting, Https, HttpsListener};
 pub(crate) use refusal::{describe, is_foreign_authority};

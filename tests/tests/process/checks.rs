@@ -87,3 +87,30 @@ fn the_children_of_a_script_end_with_its_timeout_also_without_a_path() {
     let command = format!("/proc/{}/cmdline", child.unwrap());
     eventually("its child ends", || std::fs::read(&command).unwrap_or_default().is_empty());
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_output_of_a_check_names_the_cause_of_its_failure() {
+    let (agent, listener) = (Agent::dev(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let port = listener.local_addr().unwrap().port();
+    // Closing a socket with unread bytes resets the connection.
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|it| _ = it.peek(&mut [0])));
+    let cases = [
+        ("HTTP", format!("http://127.0.0.1:{port}/"), "connection reset by peer"),
+        ("HTTP", "http://::1:9003/".to_owned(), "brackets"),
+        ("TCP", "::1:9003".to_owned(), "too many colons"),
+        ("TCP", "127.0.0.1:90030".to_owned(), "invalid port"),
+        ("TCP", format!("[127.0.0.1]:{port}"), "Success"),
+    ];
+    for (number, (kind, target, _)) in cases.iter().enumerate() {
+        let check = format!(r#"{{"Name":"c{number}","{kind}":"{target}","Interval":"1s"}}"#);
+        assert_eq!(agent.put("/v1/agent/check/register", check).status, 200);
+    }
+    for (number, (_, target, reason)) in cases.iter().enumerate() {
+        eventually(&format!("the check of {target} says {reason}"), || {
+            agent.get("/v1/agent/checks").json()[format!("c{number}")]["Output"]
+                .to_string()
+                .contains(reason)
+        });
+    }
+}

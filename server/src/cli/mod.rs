@@ -21,6 +21,7 @@ mod force_leave;
 pub mod fuzz;
 mod info;
 mod intention;
+mod invocation;
 mod join;
 mod keygen;
 mod keyring;
@@ -51,8 +52,7 @@ mod version;
 mod watch;
 mod xds;
 
-use std::env;
-use std::io;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
@@ -156,13 +156,15 @@ enum Command {
 
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {
-    let args: Vec<_> = env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
-    let is_relevant = |(name, _): &(String, String)| name.starts_with("CONSUL_");
-    let all = env::vars_os();
-    let texts =
-        all.filter_map(|(name, it)| Some((name.into_string().ok()?, it.into_string().ok()?)));
+    let (args, env) = match invocation::read() {
+        Ok(it) => it,
+        Err(reason) => {
+            _ = writeln!(io::stderr(), "{reason}");
+            return ExitCode::FAILURE;
+        }
+    };
     let mut terminal = Terminal {
-        env: texts.filter(is_relevant).collect(),
+        env: env.into_iter().collect(),
         input: &mut io::stdin(),
         out: &mut io::stdout(),
         err: &mut io::stderr(),

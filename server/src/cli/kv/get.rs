@@ -95,9 +95,10 @@ impl Get {
             }
             let head = if self.detailed { details(pair) } else { one_line(&pair.key) + ":" };
             // A value is data for programs, so it is not escaped.
-            let text = head + &String::from_utf8_lossy(&self.value(pair));
-            let text = if self.detailed { text.trim_end_matches(' ') } else { &text };
-            _ = writeln!(terminal.out, "{text}");
+            let mut line = [head.into_bytes(), self.value(pair)].concat();
+            while self.detailed && line.pop_if(|it| *it == b' ').is_some() {}
+            line.push(b'\n');
+            _ = terminal.out.write_all(&line);
         }
     }
 

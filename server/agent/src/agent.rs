@@ -367,12 +367,6 @@ async fn serve(
     // Scripts take the printed commands as the sign that all ports are open.
     security.spawn(boxed(live.credentials.clone().invite_first_agents(agent.clone())));
     let pools = join::Pool::all(config);
-    for pool in &pools {
-        if let Err(failed) = pool.at_start(&agent).await {
-            agent.stop();
-            return stopped.await.ok().filter(|it| matches!(it, Stopped::Copy(_))).ok_or(failed);
-        }
-    }
     let joining = join::all_joined(&pools, &agent);
     let mut reloader = Reloader::new(loader, config, agent.clone(), live, requests);
     let tasks = spawn_tasks(config, &agent, &pools, reloads);

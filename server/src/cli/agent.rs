@@ -279,17 +279,9 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("grpc-tls-port", "ports.grpc_tls", "The port for gRPC with TLS."),
     ("http-port", "ports.http", "The port for HTTP. -1 turns HTTP off."),
     ("https-port", "ports.https", "The port for HTTPS."),
-    (
-        "join",
-        "start_join",
-        "An agent to join at the start. This agent stops if it can join none. Can be repeated.",
-    ),
+    ("join", "start_join", "The same as -retry-join."),
     ("join-token", "join_token", "The token for joining a secure cluster. Implies -secure."),
-    (
-        "join-wan",
-        "start_join_wan",
-        "A server of another datacenter to join at the start. Can be repeated.",
-    ),
+    ("join-wan", "start_join_wan", "The same as -retry-join-wan."),
     ("log-file", "log_file", "The file, or the directory with a final slash, to write the log to."),
     ("log-json", "log_json", "Write the log as JSON."),
     (

@@ -18,6 +18,9 @@ pub(crate) struct Members {
     /// Also show all tags of each member.
     #[arg(long)]
     detailed: bool,
+    /// Only members that match this expression.
+    #[arg(long, value_name = "filter")]
+    filter: Option<String>,
     /// Only members of this segment.
     #[arg(long, default_value = "_all", value_name = "name")]
     segment: String,
@@ -51,6 +54,7 @@ impl Members {
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let mut query = vec![("segment", self.segment.as_str())];
+        query.extend(self.filter.as_deref().map(|it| ("filter", it)));
         if self.wan {
             query.push(("wan", "1"));
         }

@@ -45,6 +45,9 @@ pub(crate) struct Watch {
     /// For -type=event: only events with this name.
     #[arg(long, value_name = "string")]
     name: Option<String>,
+    /// For -type=services, nodes, service and checks: only rows that match this expression.
+    #[arg(long, value_name = "filter")]
+    filter: Option<String>,
     #[command(flatten)]
     shell: Shell,
     /// Print each change with the old and the new row, as JSON, until interrupted. For all types except
@@ -135,6 +138,7 @@ impl Watch {
             ("service", &self.service),
             ("state", &self.state),
             ("name", &self.name),
+            ("filter", &self.filter),
         ];
         let mut params = Map::new();
         for (name, text) in texts {

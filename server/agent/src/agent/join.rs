@@ -10,7 +10,7 @@ use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
 use tribune_io::handle::AgentHandle;
-use tribune_io::join::{Target, join, resolve, stay_joined_with_providers};
+use tribune_io::join::{Target, resolve, stay_joined_with_providers};
 
 use super::rejoin::StoredMembers;
 use super::{Failed, settings, systemd};
@@ -25,9 +25,7 @@ pub(super) struct Pool {
     pub(super) stored: Option<StoredMembers>,
     /// The default port for addresses without one.
     port: u16,
-    /// `start_join`: one of these members has to answer, or the agent does not start.
-    start: Vec<JoinSource>,
-    /// `retry_join`: the agent tries these again until one answers.
+    /// `start_join` and `retry_join`: the agent tries these again until one answers.
     retry: Vec<JoinSource>,
     retry_policy: RetryPolicy,
 }
@@ -41,8 +39,7 @@ impl Pool {
             is_client: !config.server,
             stored: StoredMembers::new(config, PoolKind::Lan),
             port: config.ports.serf_lan,
-            start: join.start_join.clone(),
-            retry: join.retry_join.clone(),
+            retry: [&join.start_join[..], &join.retry_join].concat(),
             retry_policy: RetryPolicy {
                 interval: join.retry_interval,
                 intervals_max: join.retry_max,
@@ -53,8 +50,7 @@ impl Pool {
             is_client: false,
             stored: StoredMembers::new(config, PoolKind::Wan),
             port: listen.port(),
-            start: join.start_join_wan.clone(),
-            retry: join.retry_join_wan.clone(),
+            retry: [&join.start_join_wan[..], &join.retry_join_wan].concat(),
             retry_policy: RetryPolicy {
                 interval: join.retry_interval_wan,
                 intervals_max: join.retry_max_wan,
@@ -66,7 +62,7 @@ impl Pool {
     /// Returns the addresses that the configuration currently stands for.
     pub(super) async fn addresses(&self) -> Vec<SocketAddr> {
         let mut all = Vec::new();
-        for source in self.start.iter().chain(&self.retry) {
+        for source in &self.retry {
             match addresses(source, self.port).await {
                 Ok(found) => all.extend(found),
                 Err(error) => warn!("{error}"),
@@ -77,24 +73,14 @@ impl Pool {
 
     /// The same without commands and providers, which may be expensive.
     pub(super) async fn named_addresses(&self) -> Vec<SocketAddr> {
-        let sources = self.start.iter().chain(&self.retry);
         let names: Vec<_> =
-            sources.filter(|it| matches!(it, JoinSource::Address(_))).cloned().collect();
+            self.retry.iter().filter(|it| matches!(it, JoinSource::Address(_))).cloned().collect();
         all_addresses(&names, self.port).await.unwrap_or_default()
     }
 
     /// Returns the pause after failure number `tries` of `retry_join`. `None` means to give up.
     pub(super) fn pause(&self, tries: u32, elapsed: Duration) -> Option<Duration> {
         self.retry_policy.pause(tries, elapsed).filter(|_| !self.retry.is_empty())
-    }
-
-    /// Joins a member that `start_join` names. An error means that the agent must not start.
-    pub(super) async fn at_start(&self, agent: &AgentHandle) -> Result<(), Failed> {
-        if self.start.is_empty() {
-            return Ok(());
-        }
-        let joined = join(agent, self.pool, all_addresses(&self.start, self.port).await).await;
-        joined.map_err(|why| Failed::new(self.key("start_join"), why))
     }
 
     /// Joins the pool, and joins it again while members are missing. Returns when `retry_max` is exceeded.

@@ -202,6 +202,15 @@ const REASONS: &[(&str, &str)] = &[
     ("acl_enforce_version_8", "all kinds of rules are always enforced"),
     ("audit.rpc_enabled", "the audit log records the requests of clients"),
     ("server_name", "the names in certificates follow from datacenter and domain"),
+    (
+        "tls.defaults.tls_ecdh_curves tls.https.tls_ecdh_curves tls.internal_rpc.tls_ecdh_curves",
+        "the groups for the key exchange are fixed",
+    ),
+    ("raft_prevote_disabled", "all servers of Tribune know the pre-vote"),
+    (
+        "limits.http_max_request_body_size",
+        "a body may have 4 MiB, or less by limits.kv_max_value_size and limits.txn_max_req_len",
+    ),
     ("tls.internal_rpc.tls_", "agents always use TLS 1.3 with each other"),
     ("tls.https.verify_outgoing", "the HTTPS listener opens no connections"),
     ("tls_prefer_server_cipher_suites", "all supported cipher suites are strong"),
@@ -227,7 +236,7 @@ const REASONS: &[(&str, &str)] = &[
     ("disable_http_unprintable_char_filter disable_kv_key_validation", "paths are always checked"),
     (
         "connect xds primary_gateways ports.grpc ports.expose_ addresses.grpc tls.grpc. performance.grpc_ \
-         performance.enable_xds enable_central_service_config locality",
+         performance.enable_xds enable_xds enable_central_service_config locality",
         "the service mesh has no proxies. Discovery for gRPC and Envoy has the port ports.xds",
     ),
     (

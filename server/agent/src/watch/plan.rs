@@ -12,6 +12,8 @@ pub struct Plan {
     pub token: String,
     /// Whether any server may answer, even one that lags behind the leader.
     stale: bool,
+    /// The expression that selects rows. Empty means all.
+    filter: String,
 }
 
 /// The type of a watch, with its parameters.
@@ -80,12 +82,14 @@ impl Plan {
         let kind = params.text("type")?;
         let stale = params.flag("stale")?;
         let kind = params.kind(&kind)?;
+        let has_rows = !matches!(kind, Kind::Key(_) | Kind::KeyPrefix(_) | Kind::Event(_));
+        let filter = if has_rows { params.text("filter")? } else { String::new() };
         if !params.0.is_empty() {
             let mut names: Vec<_> = params.0.keys().map(String::as_str).collect();
             names.sort_unstable();
             return Err(PlanError::Stray(names.join(" ")));
         }
-        Ok(Self { kind, datacenter, token, stale })
+        Ok(Self { kind, datacenter, token, stale, filter })
     }
 
     /// Returns the request, or the reason why no server can answer it.
@@ -119,6 +123,9 @@ impl Plan {
                 "/v1/event/list".to_owned()
             }
         };
+        if !self.filter.is_empty() {
+            query.push(("filter", self.filter.clone()));
+        }
         if !self.datacenter.is_empty() {
             query.push(("dc", self.datacenter.clone()));
         }
@@ -245,6 +252,10 @@ mod tests {
                 "/v1/health/service/web tag=a tag=b",
             ),
             (json!({ "type": "checks" }), "/v1/health/state/any"),
+            (
+                json!({ "type": "nodes", "filter": "Node == a" }),
+                "/v1/catalog/nodes filter=Node == a",
+            ),
             (json!({ "type": "checks", "state": "critical" }), "/v1/health/state/critical"),
             (json!({ "type": "checks", "service": "web" }), "/v1/health/checks/web"),
             (json!({ "type": "event" }), "/v1/event/list"),

@@ -2,6 +2,7 @@
 
 mod agent;
 mod inspect;
+mod name;
 mod restore;
 
 use std::fs::File;
@@ -30,6 +31,9 @@ pub(crate) enum Snapshot {
 /// Save a backup of the servers' state in a file, and verify it
 #[derive(Args, Debug)]
 pub(crate) struct Save {
+    /// Add these to the name of the file, separated by commas: version, dc, node, status (leader or follower).
+    #[arg(long, value_name = "list", value_delimiter = ',', value_parser = name::PARTS)]
+    append_filename: Vec<String>,
     #[command(flatten)]
     target: Target,
     #[arg(value_name = "FILE")]
@@ -50,7 +54,9 @@ impl Snapshot {
 impl Save {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (path, client) = (path(&self.args)?, connect(&self.target, terminal)?);
-        let save = || file::save(Path::new(path), |file| download(&client, file));
+        let path = name::with_parts(Path::new(path), &self.append_filename, &client)
+            .map_err(|error| format!("Error querying Consul agent: {error}"))?;
+        let save = || file::save(&path, |file| download(&client, file));
         // After the loss of its server, the agent asks another one.
         let meta = save().or_else(|it| if it.kind() == BROKEN_OFF { save() } else { Err(it) });
         let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;

@@ -45,6 +45,7 @@ impl Watch {
         let name = |it: &Option<String>| it.clone().unwrap_or_default();
         let mut query: Vec<_> = self.tag.iter().map(|it| ("tag", it.as_str())).collect();
         query.extend(self.passingonly.as_deref().map(|it| ("passing", it)));
+        query.extend(self.filter.as_deref().map(|it| ("filter", it)));
         let path = match self.kind.as_deref().unwrap_or_default() {
             "key" => {
                 query.push(("exact", ""));

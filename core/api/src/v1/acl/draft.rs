@@ -82,6 +82,10 @@ impl Draft {
             // Clients send back what they have read.
             ("createindex" | "modifyindex" | "hash" | "createtime" | "legacy", _)
             | ("id", Body::Token(_)) => {}
+            // These have no effect.
+            ("name", Body::Token(_)) | ("tokennameformat", Body::AuthMethod(_)) => {
+                _ = field.string()?;
+            }
             ("namespace" | "partition", _) if field.string()? == "default" => {}
             ("accessorid", Body::Token(it)) => {
                 row.id = id(kind, field).map_err(|it| {

@@ -45,7 +45,7 @@ pub(super) fn register(body: &Value, context: &Context) -> Result<Addressed<Regi
             "skipnodeupdate" => it.skip_node_update = field.bool()?,
             // As in Consul, only the token of the request counts.
             "token" => _ = field.string()?,
-            "createindex" | "modifyindex" => {}
+            "createindex" | "modifyindex" | "locality" => {}
             _ => return Ok(is_ignorable(name, field)),
         }
         Ok(true)

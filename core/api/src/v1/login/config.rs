@@ -233,8 +233,8 @@ fn oidc(config: &Field<'_>) -> Result<(Config, Client), Error> {
             "oidcacrvalues" => acr_values = texts(field)?,
             "allowedredirecturis" => redirects = texts(field)?,
             "verboseoidclogging" => logs_claims = field.bool()?,
-            // It is always on. A provider without PKCE ignores its parameters.
-            "oidcclientusepkce" => {}
+            // These have no effect. PKCE is always on, because a provider without it ignores its parameters.
+            "oidcclientusepkce" | "oidcclientassertion" | "oidclogouturl" => {}
             _ => return rules.set(name, field),
         }
         Ok(true)

@@ -158,7 +158,7 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
     }
 }
 
-/// Checks the stored certificate of a client agent. Tries to renew one that is not valid now, which `start_join` needs.
+/// Checks the stored certificate of a client agent. Tries to renew one that is not valid now, so that the first join succeeds.
 async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
     let identity = store.identity()?;
     let certificate = identity.material()?.certificate();

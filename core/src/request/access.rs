@@ -150,6 +150,10 @@ impl<A: Answers> Arrival<'_, A> {
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
+        if let Plan::Write(write) = &mut plan {
+            // The permissions depend on the rows that it means. The leader resolves them again, with a newer state.
+            state.resolve_ids(&mut write.entry);
+        }
         if plan.grants_access()
             && let Some(strict) = caller.strict()
         {

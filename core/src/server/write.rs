@@ -108,6 +108,7 @@ impl Writes {
         if let Err(error) = check_format(cx, consensus, replica, (&write.entry, mark)) {
             return cx.fail(id, error.into());
         }
+        replica.view().resolve_ids(&mut write.entry);
         let mut expanded = self.expand(replica, &write.entry);
         let entry = expanded.as_mut().unwrap_or(&mut write.entry);
         let Ok(mut permit) = replica.authorize(cx, entry, write.caller.token) else {
@@ -487,6 +488,9 @@ impl Writes {
             return Err(RpcError::DiskFull);
         }
         let mut entry = self.expand(replica, &entry).unwrap_or(entry);
+        if proposal.sync.is_none() {
+            replica.view().resolve_ids(&mut entry);
+        }
         check_format(cx, consensus, replica, (&entry, mark))?;
         if let Some(caller) = proposal.sync.as_ref().filter(|_| cx.acl().is_on()) {
             // The first tokens are in the log, and an agent repeats a refused change only after a minute.

@@ -17,6 +17,7 @@ mod item;
 pub(crate) mod needs;
 mod read;
 mod register;
+mod resolve;
 mod restore;
 mod row;
 mod write;

@@ -269,7 +269,13 @@ impl Reader<'_> {
     /// Their rows together exceed the limit.
     pub fn read_all(self, reads: &[Read], limit: Limit) -> Result<Vec<Outcome>, Exceeded> {
         let mut results = Results::within(limit);
-        let outcomes = reads.iter().map(|it| self.read_into(it, &mut results)).collect();
+        let execute = |mut read: Read| {
+            if let Read::Catalog(row) = &mut read {
+                self.state.resolve_id(row);
+            }
+            self.read_into(&read, &mut results)
+        };
+        let outcomes = reads.iter().cloned().map(execute).collect();
         results.check().map(|()| outcomes)
     }
 

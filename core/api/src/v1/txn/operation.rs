@@ -172,7 +172,7 @@ fn node(field: &Field<'_>, context: &Context) -> Result<Operation, Error> {
                     "datacenter" => row.datacenter = field.string()?,
                     "taggedaddresses" => row.tagged_addresses = field.map()?,
                     "meta" => row.meta = field.map()?,
-                    "createindex" => {}
+                    "createindex" | "locality" => {}
                     "modifyindex" => row.modify = Index(field.uint("uint64")?),
                     _ => return Ok(registration::is_ignorable(name, field)),
                 }
@@ -188,7 +188,9 @@ fn node(field: &Field<'_>, context: &Context) -> Result<Operation, Error> {
             Err(error) => return Ok(Err(format!("Bad node ID: {error}"))),
         }
     }
-    let name = RowName::Node { name: row.name.clone(), id: row.id };
+    // Only a read prefers the id to the name.
+    let id = row.id.filter(|_| verb == "get" || row.name.is_empty());
+    let name = RowName::Node { name: row.name.clone(), id };
     if row.name.is_empty() && matches!(verb.as_str(), "set" | "cas") {
         return Ok(Err("Must provide node".to_owned()));
     }
@@ -212,7 +214,8 @@ fn service(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     {
         return Ok(Err(error.to_string()));
     }
-    let name = RowName::Service { node: node.clone(), id: row.id.clone() };
+    let id = if row.id.is_empty() && verb != "get" { &row.name } else { &row.id };
+    let name = RowName::Service { node: node.clone(), id: id.clone() };
     let modify = row.modify;
     let row = || Row::Service { node, service: Arc::new(row) };
     Ok(on_catalog("Service", &verb, name, modify, row))
@@ -234,7 +237,8 @@ fn check(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     {
         return Ok(Err(error.to_string()));
     }
-    let name = RowName::Check { node, id: row.id.clone() };
+    let id = if row.id.is_empty() && verb != "get" { &row.name } else { &row.id };
+    let name = RowName::Check { node, id: id.clone() };
     let modify = row.modify;
     Ok(on_catalog("Check", &verb, name, modify, || Row::Check(Arc::new(row))))
 }

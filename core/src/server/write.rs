@@ -593,8 +593,9 @@ pub(super) fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -
         return format;
     }
     let others = raft.configuration().members().filter(|it| *it != raft.id());
-    let announced = cx.announced_format();
-    if cx.directory.all_support(others, announced) { format.max(announced) } else { format }
+    let others: Vec<_> = others.collect();
+    let mut newer = (format.0 + 1..=cx.announced_format().0).map(Format);
+    newer.rfind(|it| cx.directory.all_support(others.iter().copied(), *it)).unwrap_or(format)
 }
 
 /// The outcome of a command that stands for a refusal.

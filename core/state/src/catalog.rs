@@ -20,6 +20,7 @@ mod register;
 mod resolve;
 mod restore;
 mod row;
+mod session_check;
 mod write;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ pub(crate) use self::restore::Record;
 pub use self::row::{
     Check, Mesh, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
 };
+pub(crate) use self::session_check::follow_session;
+use crate::format::Format;
 use crate::outcome::{Outcome, Reply};
 use crate::shared::Shared;
 use crate::table::{self, Snapshot, Tx};
@@ -321,6 +324,11 @@ impl table::Table for Table {
             Command::Register(it) => needs::register(state, it, needs),
             Command::Deregister(it) => needs::deregister(state, it, needs),
         }
+    }
+
+    fn format(command: &Command) -> Format {
+        let Command::Register(registration) = command else { return Format::FIRST };
+        registration.checks.iter().map(Check::format).max().unwrap_or_default()
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {

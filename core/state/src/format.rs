@@ -5,13 +5,14 @@
 //! | 1 | all tables and commands. Data of format [`zero`] is converted to it |
 //! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
 //! | 3 | the table [`source`](crate::source); [`Rejoin`](crate::trust::Command::Rejoin); the end of a mass failure leaves the indexes of others; single sign-on, and its [users](crate::kv_history::Version::user) in the history |
+//! | 4 | checks that follow a [session's name](crate::catalog::Definition::session_name) |
 //!
 //! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
 //! leader writes entries in the format of the state, or in format 2 as soon as all servers run and announce that.
-//! Format 3 waits for an entry that needs it too, so most clusters can still go back to the previous release. The
+//! A later format waits for an entry that needs it too, so most clusters can still go back to the previous release. The
 //! leader refuses an entry whose format some server lacks.
 //!
-//! A [backup](crate::Snapshot::to_backup) has format 1, which can hold all rows, so that earlier releases restore it.
+//! A [backup](crate::Snapshot::to_backup) has format 1, so that earlier releases restore it, unless a row needs format 4.
 //! Agents send each other entries in the oldest format that suffices.
 //!
 //! # Changing a released format
@@ -46,8 +47,11 @@ impl Format {
     /// The format with the [sources](crate::source) of replicated rows.
     pub const THIRD: Self = Self(3);
 
+    /// The format with the checks of sessions.
+    pub const FOURTH: Self = Self(4);
+
     /// The newest format that this release supports.
-    pub const NEWEST: Self = Self::THIRD;
+    pub const NEWEST: Self = Self::FOURTH;
 
     /// The format of an encoded entry of any release. `None`: the bytes are not an entry.
     pub fn of_entry(bytes: &[u8]) -> Option<Self> {

@@ -256,12 +256,14 @@ fn invalid(problem: impl ToString) -> Refusal {
 }
 
 impl Snapshot {
-    /// The state as a backup contains it: without receipts, sources and an upload in progress, and in format 1, so that earlier
-    /// releases can restore it.
+    /// The state as a backup contains it: without receipts, sources and an upload in progress, and in the oldest format that
+    /// can hold its rows, so that earlier releases can restore it.
     #[must_use]
     pub fn to_backup(&self) -> Self {
         let (restore, source) = Default::default();
-        Self { restore, source, receipts: None, format: Format::FIRST, ..self.clone() }
+        let format =
+            if self.format < Format::FOURTH { Format::FIRST } else { self.catalog.oldest_format() };
+        Self { restore, source, receipts: None, format, ..self.clone() }
     }
 
     /// The [size](Self::size) of the rows of a backup that is being uploaded.

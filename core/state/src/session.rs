@@ -378,14 +378,12 @@ fn create(tx: &mut Tx<'_>, session: &Session) -> Outcome {
     let Some(node) = tx.state.all().node(&session.node).1 else {
         return Err(Refusal::new("Missing node registration"));
     };
-    let key = fold(&node.name);
     for id in session.node_checks.iter().chain(&session.service_checks) {
-        match tx.state.catalog.check_status(&key, id) {
-            None => return Err(Refusal::new(format!("Missing check '{id}' registration"))),
-            Some(Status::Critical) => {
-                return Err(Refusal::new(format!("Check '{id}' is in critical state")));
-            }
-            Some(Status::Passing | Status::Warning | Status::Maintenance) => {}
+        let Some(check) = tx.state.catalog.stored_check(&node.name, id) else {
+            return Err(Refusal::new(format!("Missing check '{id}' registration")));
+        };
+        if check.status == Status::Critical && check.session_name() != Some(&session.name) {
+            return Err(Refusal::new(format!("Check '{id}' is in critical state")));
         }
     }
     if tx.state.session.contains(&session.id) {
@@ -397,6 +395,7 @@ fn create(tx: &mut Tx<'_>, session: &Session) -> Outcome {
     if !bug!(L06) {
         tx.state.session.count_down(session.id, clock);
     }
+    catalog::follow_session(tx, session, true);
     Ok(Reply::Done)
 }
 
@@ -410,6 +409,7 @@ fn end(tx: &mut Tx<'_>, id: SessionId) {
     if !bug!(K05) {
         kv::end_locks(tx, &session);
     }
+    catalog::follow_session(tx, &session, false);
     touch(&session, &mut tx.effects);
     tx.effects.change(Change::Ended(id));
 }

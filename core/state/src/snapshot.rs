@@ -209,6 +209,7 @@ impl Loader {
 
     fn add_value(&mut self, value: Value) -> Result<(), RestoreError> {
         let inconsistent = |problem| Err(RestoreError::Inconsistent(problem));
+        let with_fields = if self.is_backup { Format::FOURTH } else { Format::SECOND };
         match value {
             _ if self.is_complete => return inconsistent("values after the end"),
             Value::Header(header) => {
@@ -226,8 +227,8 @@ impl Loader {
             Value::Record(Record::Receipt(_)) if self.is_backup => {
                 return inconsistent("a backup contains a receipt");
             }
-            // Servers of an earlier release would refuse such a backup, and the others restore it.
-            Value::WithFields(_) if self.is_backup || self.state.format < Format::SECOND => {
+            // Servers without format 4 would refuse such a backup, and the others restore it.
+            Value::WithFields(_) if self.state.format < with_fields => {
                 return inconsistent("a record has fields of another format");
             }
             Value::Record(record) | Value::WithFields(record) => {

@@ -222,6 +222,13 @@ impl table::Table for Table {
         }
     }
 
+    fn format(command: &Command) -> crate::Format {
+        let Command::Put { row: catalog::Row::Check(check), .. } = command else {
+            return crate::Format::FIRST;
+        };
+        check.format()
+    }
+
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         match command {
             Command::Read(read) => tx.state.all().read_into(read, &mut tx.effects.results),

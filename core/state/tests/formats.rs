@@ -290,6 +290,25 @@ fn third_format(line: &mut impl FnMut(&str, &[u8])) {
     single_sign_on(line);
 }
 
+/// The rows that need format 4.
+fn fourth_format(line: &mut impl FnMut(&str, &[u8])) {
+    let definition = Definition { session_name: Some("s".into()), ..Definition::default() };
+    let (id, kind) = ("c".into(), "session".into());
+    let check = Check { id, kind, definition: Some(definition.into()), ..Check::default() };
+    let registration =
+        Registration { node: "n1".into(), checks: vec![check], ..Default::default() };
+    let (entry, mut store) = (Entry::from(Command::from(registration)), Store::default());
+    line("check of a session", &entry.encode());
+    store.apply(Index(1), &entry);
+    let backup_format =
+        |it: &Store| Store::restore(it.view().to_backup().to_chunks()).unwrap().view().format();
+    assert_eq!([entry.format(), backup_format(&store)], [Format::FOURTH; 2]);
+    line("snapshot with the check of a session", &store.view().to_chunks().concat());
+    let removal = Deregistration { node: "n1".into(), ..Deregistration::default() };
+    store.apply(Index(2), &Command::from(removal).into());
+    assert_eq!(backup_format(&store), Format::FIRST);
+}
+
 fn single_sign_on(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::acl::{self, AuthMethod, Body, Row, Token};
     use tribune_state::kv_history::{self, Keys, Rule};
@@ -571,6 +590,7 @@ fn formats_keep_their_bytes() {
     }
     mesh_and_mass_failures(&mut line);
     third_format(&mut line);
+    fourth_format(&mut line);
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);

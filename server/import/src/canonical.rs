@@ -27,7 +27,7 @@ pub(super) fn normalize(kind: Kind, body: &mut Value) {
             Kind::AuthMethod | Kind::Key | Kind::ConfigEntry => "",
         },
     );
-    // The catalog accepts these fields and does not store them, so their copy would look changed.
+    // Some releases of the catalog accept these fields and do not store them, so their copy would look changed.
     if let Some(definition) = body.get_mut("Definition") {
         remove(definition, "SessionName OSService");
     }

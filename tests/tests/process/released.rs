@@ -52,6 +52,15 @@ fn the_data_directory_of_format_3_opens_with_the_sources_of_its_replicas() {
 }
 
 #[test]
+fn the_data_and_the_backup_of_format_4_open() {
+    start_with_rebuilt_source("format-4");
+    let server = restore_and_compare("format-4");
+    let check = &server.get("/v1/health/node/log-monitor").json()[0];
+    assert_eq!(check["Definition"]["SessionName"], "log");
+    assert_eq!(check["Status"], "critical", "a backup has no sessions");
+}
+
+#[test]
 fn the_data_and_the_backup_of_release_0_2_0_open() {
     start_with_rebuilt_source("ea0063a4");
     restore_and_compare("ea0063a4");
@@ -120,7 +129,7 @@ fn the_backup_of_a_cluster_in_format_2_is_restored() {
     restore_and_compare("format-2");
 }
 
-fn restore_and_compare(name: &str) {
+fn restore_and_compare(name: &str) -> Agent {
     let (files, server) = (unpack(name), Agent::dev());
     let restored = server.put("/v1/snapshot", fs::read(files.dir().join("backup.snap")).unwrap());
     assert_eq!(restored.status, 200, "{}", restored.text());
@@ -129,6 +138,7 @@ fn restore_and_compare(name: &str) {
     let is_restored = |path: &str| parts.iter().any(|it| path.starts_with(it));
     let of_writes = ["CreateIndex", "ModifyIndex", "UpdatedAt", "Hash", "Session", "LockIndex"];
     compare(&server, &files, is_restored, &of_writes);
+    server
 }
 
 fn start_and_compare(server: &mut Agent) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use tribune_base::time::Duration;
 
-/// The definition of a check, as it was registered. The catalog does not interpret it.
+/// The definition of a check, as it was registered. The catalog interprets only `session_name`.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
 #[allow(missing_docs)] // The fields are those of the API, `/v1/catalog/register`.
 pub struct Definition {
@@ -60,6 +60,9 @@ pub struct Definition {
     pub h2ping: Option<String>,
     #[n(23)]
     pub h2ping_use_tls: Option<bool>,
+    /// A check of the type `session` passes while its node has a session with this name. It needs format 4.
+    #[n(24)]
+    pub session_name: Option<String>,
 }
 
 impl Definition {

@@ -317,7 +317,7 @@ impl Table {
     }
 
     /// The status of a check on the node with this name in lower case.
-    pub(crate) fn check_status(&self, node: &Name, id: &str) -> Option<Status> {
+    fn check_status(&self, node: &Name, id: &str) -> Option<Status> {
         self.nodes.get(node)?.checks.get(id).map(|it| it.status)
     }
 

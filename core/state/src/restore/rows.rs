@@ -87,6 +87,9 @@ fn update_status(check: &mut Check, known: &[&Check]) {
         check.output = "Restored from a backup. The agent has not been seen since".to_owned();
     } else if let Some(known) = known.iter().find(|it| it.id == check.id) {
         (check.status, check.output) = (known.status, known.output.clone());
+    } else if check.session_name().is_some() {
+        check.status = Status::Critical;
+        check.output = "Restored from a backup, which has no sessions".to_owned();
     }
 }
 

@@ -52,6 +52,9 @@ fn the_data_of_a_release() {
         } else if server.log().contains("the data has format") {
             recorder.second_format();
         }
+        if !BEFORE_FORMAT_4.iter().any(|it| name.starts_with(it)) && has_third_format {
+            recorder.fourth_format();
+        }
         if let Some(provider) = &provider {
             sign_on(&mut server, provider, place);
             paths.extend(["/v1/acl/auth-method/sso", HISTORY_WITH_NAMES].map(str::to_owned));
@@ -119,6 +122,18 @@ impl Recorder<'_> {
 
     fn show(&mut self, paths: &str) {
         self.paths.extend(paths.split_whitespace().map(|it| it.replace('@', self.place)));
+    }
+
+    /// The check of a session, which passes.
+    fn fourth_format(&mut self) {
+        let node = r#"{"Node":"@-monitor","Address":"10.0.4.1",
+            "Check":{"CheckID":"alive","Type":"session","Definition":{"SessionName":"@"}}}"#;
+        self.send("PUT /v1/catalog/register", node);
+        self.send(
+            "PUT /v1/session/create",
+            r#"{"Name":"@","Node":"@-monitor","NodeChecks":["alive"]}"#,
+        );
+        self.show("/v1/health/node/@-monitor");
     }
 
     /// The tables and commands of format 0.
@@ -257,6 +272,7 @@ impl Recorder<'_> {
     }
 }
 
+const BEFORE_FORMAT_4: [&str; 2] = ["format-3", "ea0063a4"];
 const BEFORE_FORMAT_3: [&str; 4] = ["e57c50d", "f699476", "format-2", "1b9190da"];
 
 /// The versions of the key that a person has written.

@@ -39,6 +39,7 @@ pub(crate) fn read(field: &Field<'_>) -> Result<Option<Definition>, Error> {
             "tlsservername" => it.tls_server_name = Some(field.string()?),
             "tcpusetls" => it.tcp_use_tls = Some(field.bool()?),
             "disableredirects" => it.disable_redirects = Some(field.bool()?),
+            "sessionname" => it.session_name = Some(field.string()?),
             _ => {}
         }
         Ok(true)
@@ -69,6 +70,7 @@ object! { Definition, it =>
     "TLSServerName"?: it.tls_server_name,
     "TCPUseTLS"?: it.tcp_use_tls,
     "DisableRedirects"?: it.disable_redirects,
+    "SessionName"?: it.session_name,
     "AliasNode"?: it.alias_node,
     "AliasService"?: it.alias_service,
     "TTL"?: u64::try_from(it.ttl.as_nanos()).unwrap_or(u64::MAX),

@@ -165,6 +165,28 @@ fn servers_in_format_3_are_upgraded_and_rolled_back_with_single_sign_on() {
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn the_check_of_a_session_needs_all_servers_and_old_client_agents_read_it() {
+    use crate::sequences::{SESSION_CHECK, expect_check_to_follow_its_session};
+
+    let mut all = start_old(Mode::Secure);
+    under_load(&mut all, |servers, loads| {
+        for n in 0..servers.len() {
+            if n != 0 {
+                let refusal = servers[0].put("/v1/catalog/register", SESSION_CHECK);
+                assert!(refusal.text().contains("needs a later release"), "after {n}: {refusal:?}");
+            }
+            replace(&mut servers[n], binary(), loads);
+        }
+        eventually("all servers accept the check", || {
+            servers[0].put("/v1/catalog/register", SESSION_CHECK).status == 200
+        });
+    });
+    all.servers.iter().for_each(|it| it.expect_log("the data has format 4 from now on"));
+    expect_check_to_follow_its_session(&all.client);
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn writes_pass_between_datacenters_of_any_release_and_format() {
     let (old, mut agents) = (old_binary().unwrap(), Vec::<Agent>::new());
     let datacenters =
@@ -188,7 +210,7 @@ fn writes_pass_between_datacenters_of_any_release_and_format() {
             }
         }
     }
-    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["3", "2"], ["1", "1"]]);
+    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["4", "2"], ["1", "1"]]);
 }
 
 fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
@@ -205,7 +227,7 @@ fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
         }
         for server in &*servers {
             server.expect_log(RAISED);
-            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["3", "2"]; 2]);
+            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["4", "2"]; 2]);
         }
         servers[0].add_argument(CAP);
         replace(&mut servers[0], binary(), loads);

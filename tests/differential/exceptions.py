@@ -1,0 +1,325 @@
+"""What the comparison ignores. Each exception has the name of its entry in docs/differences.md."""
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from .cluster import Cluster
+from .step import Answer, Json, Step
+
+Rewrite = Callable[[Step, Answer], Answer]
+Omission = Callable[[Step, Cluster], bool]
+
+REWRITES: list[tuple[str, Rewrite]] = []
+OMISSIONS: list[tuple[str, Omission]] = []
+
+
+def rewrites(entry: str) -> Callable[[Rewrite], None]:
+    """Declares a function that removes a difference from the answers of both programs."""
+    return lambda it: REWRITES.append((entry, it))
+
+
+def omits(entry: str) -> Callable[[Omission], None]:
+    """Declares a function that says whether a step is left out. It may look at that of Consul."""
+    return lambda it: OMISSIONS.append((entry, it))
+
+
+def require_entries(page: Path) -> None:
+    text = page.read_text()
+    for entry, _ in [*REWRITES, *OMISSIONS]:
+        if f"\n| {entry} |" not in text:
+            raise LookupError(f"{page} has no entry for the exception {entry!r}")
+
+
+def leaves_out(step: Step, consul: Cluster) -> bool:
+    return any(is_omitted(step, consul) for _, is_omitted in OMISSIONS)
+
+
+def normalise(step: Step, answer: Answer) -> Answer:
+    for _, rewrite in REWRITES:
+        answer = rewrite(step, answer)
+    return Answer(answer.status, comparable(answer.body))
+
+
+def comparable(value: Json, field: str = "") -> Json:
+    """Removes what differs between two runs of Consul too: indexes, order, and the servers."""
+    if isinstance(value, dict):
+        varying = ("CreateIndex", "ModifyIndex", "Index", "LastContact", "consul")
+        return {name: comparable(it, name) for name, it in value.items() if name not in varying}
+    if isinstance(value, list):
+        rows = [
+            comparable(it)
+            for it in value
+            if not (isinstance(it, dict) and it.get("Node") in SERVERS)
+        ]
+        is_ordered = field in ("Tags", "ServiceTags", "Results")
+        return rows if is_ordered else sorted(rows, key=lambda it: json.dumps(it, sort_keys=True))
+    return value
+
+
+SERVERS = ("server", "server2")
+
+
+def without_fields(answer: Answer, *names: str) -> Answer:
+    return Answer(answer.status, without(answer.body, lambda name, _: name in names))
+
+
+def without(value: Json, is_dropped: Callable[[str, Json], bool]) -> Json:
+    """Removes some fields at any depth, the innermost first."""
+    if isinstance(value, dict):
+        inner = {name: without(it, is_dropped) for name, it in value.items()}
+        return {name: it for name, it in inner.items() if not is_dropped(name, it)}
+    if isinstance(value, list):
+        return [without(it, is_dropped) for it in value]
+    return value
+
+
+@rewrites("Status 400")
+def _(step: Step, answer: Answer) -> Answer:
+    return Answer(500, answer.body) if answer.status == 400 else answer
+
+
+@rewrites("Additions")
+def _(step: Step, answer: Answer) -> Answer:
+    names = ["PeerName", "ExposedPort", "TTLRemaining"]
+    if step.target.startswith("/v1/agent/services"):
+        names.append("Datacenter")
+    if step.verb == "DNS":
+        names.append("Authority")
+    return without_fields(answer, *names)
+
+
+@rewrites("Wording of errors")
+def _(step: Step, answer: Answer) -> Answer:
+    if answer.status >= 400 and isinstance(answer.body, str):
+        return Answer(answer.status)
+    dropped = "Errors" if step.token else "What"
+    return without_fields(answer, dropped)
+
+
+@rewrites("Empty values")
+def _(step: Step, answer: Answer) -> Answer:
+    names = ("Meta", "ServiceMeta", "Tags", "ServiceTags", "ServiceChecks", "NodeChecks")
+    return Answer(answer.status, without(answer.body, lambda name, it: name in names and not it))
+
+
+@rewrites("Spelling of names and ids")
+def _(step: Step, answer: Answer) -> Answer:
+    def lower(value: Json, field: str) -> Json:
+        if isinstance(value, dict):
+            return {it.lower() if field == "Services" else it: lower(value[it], it) for it in value}
+        if isinstance(value, list):
+            return [lower(it, field) for it in value]
+        is_name = field in ("Node", "ID", "ServiceID", "CheckID", "NodeChecks")
+        return value.lower() if is_name and isinstance(value, str) else value
+
+    return Answer(answer.status, lower(answer.body, ""))
+
+
+@rewrites("`LockIndex` after a plain write")
+def _(step: Step, answer: Answer) -> Answer:
+    return without_fields(answer, "LockIndex")
+
+
+@rewrites("Checks of a changed service")
+def _(step: Step, answer: Answer) -> Answer:
+    if step.target.startswith("/v1/catalog/"):
+        return answer
+    names = ("ServiceName", "ServiceTags")
+    return without_fields(answer, *names)
+
+
+@omits("Checks of a changed service")
+def _(step: Step, consul: Cluster) -> bool:
+    if not step.target.startswith(("/v1/health/checks/", "SRV ")) and not step.token:
+        return False
+    query = "?dc=dc2" if "dc2" in step.target else ""
+    for check in consul.manage("GET", f"/v1/health/state/any{query}"):
+        if check["ServiceID"]:
+            services = consul.manage("GET", f"/v1/catalog/node/{check['Node']}{query}")["Services"]
+            names = [
+                it["Service"]
+                for key, it in services.items()
+                if key.lower() == check["ServiceID"].lower()
+            ]
+            if names != [check["ServiceName"]]:
+                return True
+    return False
+
+
+@rewrites("`matches` without the key")
+def _(step: Step, answer: Answer) -> Answer:
+    if "matches" not in step.target or answer.status != 200:
+        return answer
+    return Answer(200, [it for it in answer.body if it["Service"].get("Meta")])
+
+
+def operations(step: Step, kind: str, *verbs: str) -> list[Json]:
+    """The operations of a transaction on this kind of row."""
+    if step.target != "/v1/txn":
+        return []
+    return [it[kind] for it in step.body if kind in it and it[kind]["Verb"] in verbs]
+
+
+def written_nodes(step: Step, consul: Cluster) -> list[tuple[str, str, dict[str, str]]]:
+    """The name and the id of each node that a step writes, with all ids before that."""
+    is_registration = step.target == "/v1/catalog/register"
+    rows = (
+        [step.body]
+        if is_registration
+        else [it["Node"] for it in operations(step, "Node", "set", "cas")]
+    )
+    if not rows:
+        return []
+    stored = consul.manage("GET", f"/v1/catalog/nodes?dc={rows[0].get('Datacenter', 'dc1')}")
+    ids = {it["Node"]: it["ID"] for it in stored}
+    written = []
+    for row in rows:
+        if not (row.get("SkipNodeUpdate") and row["Node"].lower() in map(str.lower, ids)):
+            written.append((row["Node"], row.get("ID", ""), ids))
+            ids = ids | {row["Node"]: row.get("ID", "")}
+    return written
+
+
+def id_of(name: str, ids: dict[str, str]) -> str | None:
+    return next((ids[it] for it in reversed(ids) if it.lower() == name.lower()), None)
+
+
+@omits("A node without its id")
+def _(step: Step, consul: Cluster) -> bool:
+    return any(not new and id_of(name, ids) for name, new, ids in written_nodes(step, consul))
+
+
+@omits("A rename to a name in use")
+def _(step: Step, consul: Cluster) -> bool:
+    for name, new, ids in written_nodes(step, consul):
+        if new and new in ids.values() and ids.get(name) != new and id_of(name, ids) is not None:
+            return True
+    return False
+
+
+@omits("`TaggedAddresses` in a transaction")
+def _(step: Step, consul: Cluster) -> bool:
+    return any(
+        "TaggedAddresses" in it["Service"] for it in operations(step, "Service", "set", "cas")
+    )
+
+
+@omits("A refused `cas` in the catalog")
+def _(step: Step, consul: Cluster) -> bool:
+    if operations(step, "Node", "cas") and any(
+        id_of(name, ids) not in (None, "", new) for name, new, ids in written_nodes(step, consul)
+    ):
+        return True
+    for operation in operations(step, "Check", "cas"):
+        check = operation["Check"]
+        node = consul.manage("GET", f"/v1/catalog/node/{check['Node']}")
+        services = ["", *map(str.lower, node["Services"])] if node else []
+        # An earlier operation may remove them.
+        if check.get("ServiceID", "").lower() not in services or step.body[0] != {
+            "Check": operation
+        }:
+            return True
+    return False
+
+
+@rewrites("Repeated records")
+def _(step: Step, answer: Answer) -> Answer:
+    if step.verb != "DNS":
+        return answer
+    return Answer(answer.status, {section: list(set(it)) for section, it in answer.body.items()})
+
+
+@rewrites("Unknown services and checks")
+def _(step: Step, answer: Answer) -> Answer:
+    is_at_agent = step.target.startswith(("/v1/agent/check/", "/v1/agent/service/maintenance/"))
+    return Answer(500) if is_at_agent and answer.status == 404 else answer
+
+
+@omits("`lan_ipv4` in another datacenter")
+def _(step: Step, consul: Cluster) -> bool:
+    if step.target != "/v1/catalog/register" or step.body.get("Datacenter") != "dc2":
+        return False
+    return "lan_ipv4" in step.body.get("Service", {}).get("TaggedAddresses", {})
+
+
+@rewrites("SRV of an unknown node")
+def _(step: Step, answer: Answer) -> Answer:
+    is_of_node = step.target.startswith("SRV ") and ".node." in step.target
+    return Answer(0, answer.body) if is_of_node and answer.status == 3 else answer
+
+
+@omits("Sessions of a check that is registered again")
+def _(step: Step, consul: Cluster) -> bool:
+    if not re.match("/v1/agent/(check|service)/register", step.target) or '"c' not in json.dumps(
+        step.body
+    ):
+        return False
+    sessions = consul.manage("GET", "/v1/session/node/client")
+    return any(
+        f'"{check.lower()}"' in json.dumps(step.body)
+        for it in sessions
+        for check in it["NodeChecks"] or []
+    )
+
+
+@omits("Rules and the case of names")
+def _(step: Step, consul: Cluster) -> bool:
+    return consul.has_tokens and "N1" in step.to_line()
+
+
+@omits("Unknown services and checks")
+def _(step: Step, consul: Cluster) -> bool:
+    if not consul.has_tokens or "/deregister" not in step.target:
+        return False
+    if step.target.startswith("/v1/agent/"):
+        kind, _, name = step.target.split("/")[3:]
+        return name not in consul.manage("GET", f"/v1/agent/{kind}s")
+    node = consul.manage("GET", f"/v1/catalog/node/{step.body['Node']}")
+    checks = consul.manage("GET", f"/v1/health/node/{step.body['Node']}")
+    if "ServiceID" in step.body:
+        return not node or step.body["ServiceID"].lower() not in map(str.lower, node["Services"])
+    return "CheckID" in step.body and step.body["CheckID"].lower() not in [
+        it["CheckID"].lower() for it in checks
+    ]
+
+
+@omits("Forbidden reads in a transaction")
+def _(step: Step, consul: Cluster) -> bool:
+    return bool(step.token) and any(
+        operations(step, it, "get") for it in ["KV", "Node", "Service", "Check"]
+    )
+
+
+@omits("Forbidden writes without an effect")
+def _(step: Step, consul: Cluster) -> bool:
+    if step.token and step.target == "/v1/catalog/register":
+        return "Service" not in step.body and "Check" not in step.body
+    return step.token == "reader" and step.target.startswith("/v1/session/")
+
+
+@omits("Queries for a removed node")
+def _(step: Step, consul: Cluster) -> bool:
+    is_of_node = step.verb == "WOKEN" and step.target.startswith("/v1/catalog/node/")
+    return is_of_node and consul.manage("GET", step.target) is None
+
+
+@omits("Wording of errors")
+def _(step: Step, consul: Cluster) -> bool:
+    """A check of an unknown service is a mistake, beside which a token may lack a permission."""
+    if not step.token or not step.target.endswith("/register"):
+        return False
+    if step.target == "/v1/agent/check/register":
+        return step.body.get("ServiceID", "") not in [
+            "",
+            *consul.manage("GET", "/v1/agent/services"),
+        ]
+    if step.target != "/v1/catalog/register" or "ServiceID" not in step.body.get("Check", {}):
+        return False
+    node, service = (
+        consul.manage("GET", f"/v1/catalog/node/{step.body['Node']}"),
+        step.body.get("Service", {}),
+    )
+    known = [service.get("ID") or service.get("Service"), *(node["Services"] if node else [])]
+    return step.body["Check"]["ServiceID"] not in known

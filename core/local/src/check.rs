@@ -22,7 +22,7 @@ pub(crate) struct LocalCheck {
     pub(crate) output_max: usize,
     /// The service is deregistered after the check was critical for longer than this.
     pub(crate) deregister_after: Option<Duration>,
-    /// `None` unless the status is critical. That of a new check counts only from its first result.
+    /// `None` unless the status is critical. After a registration, that counts only from the next result.
     pub(crate) critical_since: Option<Instant>,
     /// When to send a new output to the catalog whose status has not changed.
     pub(crate) deferred: Option<Instant>,
@@ -125,11 +125,16 @@ impl LocalCheck {
         self.critical_since = critical.then(|| self.critical_since.unwrap_or(now));
     }
 
-    /// A program has registered the check again, so it may have just started. The runs of a probe keep their times.
-    pub(crate) fn restart_timers(&mut self, now: Instant) {
-        self.critical_since = (self.row.status == Status::Critical).then_some(now);
-        if let CheckSource::Ttl(ttl) = &mut self.source {
-            ttl.renew(now);
+    /// Starts the timers after a registration: the program may have just started. The runs of a probe keep their times.
+    pub(crate) fn start_timers(&mut self, now: Instant) {
+        self.critical_since = None;
+        match &mut self.source {
+            CheckSource::Ttl(ttl) => ttl.renew(now),
+            CheckSource::Probe(_) => {}
+            CheckSource::Alias(_)
+            | CheckSource::Maintenance
+            | CheckSource::Container
+            | CheckSource::Unsupported => self.set_status(now, self.row.status),
         }
     }
 

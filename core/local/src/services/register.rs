@@ -383,7 +383,7 @@ impl LocalServices {
         {
             old.origin = origin;
             if origin == Origin::Api {
-                old.restart_timers(now);
+                old.start_timers(now);
                 self.schedule(&id);
             }
             return;
@@ -414,10 +414,7 @@ impl LocalServices {
             timer: None,
             row,
         };
-        let awaits_result = matches!(check.source, CheckSource::Ttl(_) | CheckSource::Probe(_));
-        if !awaits_result || self.tables.checks.contains_key(&id) {
-            check.set_status(now, check.row.status);
-        }
+        check.start_timers(now);
         self.insert_check(check);
     }
 

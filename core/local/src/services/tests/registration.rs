@@ -282,22 +282,18 @@ fn a_service_is_deregistered_after_it_was_critical_for_too_long() {
 }
 
 #[test]
-fn the_time_until_the_deregistration_begins_with_the_first_result_and_with_each_registration() {
+fn the_time_until_the_deregistration_begins_with_the_first_result_after_each_registration() {
     let body = |notes| {
         format!(
             r#"{{"Name":"web","Check":{{"TTL":"100s","Notes":"{notes}","DeregisterCriticalServiceAfter":"90s"}}}}"#
         )
     };
     let mut agent = TestAgent::new();
-    agent.register_service(&body("same"));
-    agent.advance(100);
     for notes in ["same", "same", "new"] {
-        agent.advance(85);
-        assert!(agent.local.service("web").is_some(), "before {notes}");
         agent.register_service(&body(notes));
+        agent.advance(100 + 85);
+        assert!(agent.local.service("web").is_some(), "after {notes}");
     }
-    agent.advance(85);
-    assert!(agent.local.service("web").is_some());
     agent.advance(40);
     assert!(agent.local.service("web").is_none());
 }

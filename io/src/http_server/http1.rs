@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tribune_api::error::Error;
 
 use super::escape::{Escaper as _, Http1Escaper};
-use super::socket::Socket;
+use super::socket::{PendingResponse, Socket};
 use super::{Body, Closing, Connection, Responding, head_len, refusal};
 use crate::net::Stream;
 
@@ -43,13 +43,13 @@ async fn answer_all(
     socket: &mut Socket<'_, Http1Escaper>,
     closing: Closing<'_>,
 ) -> hyper::Result<()> {
-    let owed = socket.owed.clone();
+    let pending = Arc::clone(&socket.pending);
     let service = service_fn(|request: Request<Incoming>| {
-        let owed = (!(settings.may_wait)(request.uri())).then(|| owed.add());
+        let pending = pending.begin((settings.may_wait)(request.uri()));
         let responding = respond(settings, request);
         async move {
             let response = responding.await?;
-            Ok::<_, Infallible>(response.map(|body| CountedBody { body, _owed: owed }))
+            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _pending: pending }))
         }
     });
     let mut connection = pin!(
@@ -103,13 +103,13 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding 
     })
 }
 
-/// The body of a response that may count among the [owed ones](super::socket::OwedResponses) until its end.
-struct CountedBody {
+/// The body of a response, which is pending until its end.
+struct TrackedBody {
     body: Body,
-    _owed: Option<Weak<()>>,
+    _pending: Weak<PendingResponse>,
 }
 
-impl hyper::body::Body for CountedBody {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = Error;
 

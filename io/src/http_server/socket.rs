@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
+use tribune_base::time::Duration;
 use tribune_core::admission::{CHECK_INTERVAL, Reader};
 
 use super::Connection;
@@ -29,23 +32,27 @@ pub(super) struct Socket<'a, E> {
     /// The number of an incomplete head, and its deadline. hyper's timer would also end an idle connection.
     head_deadline: Option<(u64, Pin<Box<Sleep>>)>,
     stall: Stall,
-    pub(super) owed: OwedResponses,
+    pub(super) pending: Arc<PendingResponse>,
+    /// When the last bytes have arrived.
+    read_at: Instant,
+    /// After the end of the input: the time in which a request that may wait can still get its response.
+    grace: Option<Pin<Box<Sleep>>>,
     /// After the end of the input: how often hyper has asked for more since it last wrote.
     idle_polls: Option<u8>,
 }
 
-/// Counts the responses in progress that the end of the input does not cancel.
-#[derive(Clone, Default)]
-pub(super) struct OwedResponses(Arc<()>);
+/// The response in progress on a connection.
+#[derive(Default)]
+pub(super) struct PendingResponse {
+    /// Whether its request may wait for long.
+    may_wait: AtomicBool,
+}
 
-impl OwedResponses {
-    /// Counts one until the result is dropped.
-    pub(super) fn add(&self) -> Weak<()> {
-        Arc::downgrade(&self.0)
-    }
-
-    fn is_empty(&self) -> bool {
-        Arc::weak_count(&self.0) == 0
+impl PendingResponse {
+    /// A response is in progress until the result is dropped.
+    pub(super) fn begin(self: &Arc<Self>, may_wait: bool) -> Weak<Self> {
+        self.may_wait.store(may_wait, Relaxed);
+        Arc::downgrade(self)
     }
 }
 
@@ -91,7 +98,9 @@ impl<'a, E: Escaper> Socket<'a, E> {
             growth: settings.budget.record(Purpose::Connections, 0),
             head_deadline: None,
             stall: Stall::default(),
-            owed: OwedResponses::default(),
+            pending: Arc::default(),
+            read_at: Instant::now(),
+            grace: None,
             idle_polls: None,
         }
     }
@@ -108,17 +117,28 @@ impl<'a, E: Escaper> Socket<'a, E> {
     }
 
     /// At the end of the input, hyper cancels its request. But `nc` and its like end their input and still read. So hyper
-    /// learns of the end only when it has nothing to write and owes no response, or if a request is incomplete.
-    fn poll_end(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    /// learns of the end only when it has nothing to write, and owes no response.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let is_idle = self.stall.0.is_none() && !self.owes_response(cx);
         let polls = self.idle_polls.get_or_insert(0);
         if *polls == IDLE_POLLS_MAX {
             return Poll::Ready(Ok(()));
         }
-        if self.stall.0.is_none() && (self.owed.is_empty() || self.escaper.is_within_request()) {
+        if is_idle {
             *polls += 1;
             cx.waker().wake_by_ref();
         }
         Poll::Pending
+    }
+
+    /// Whether a client that has ended its input gets a response yet. It may also have gone, so no request may wait for long.
+    fn owes_response(&mut self, cx: &mut Context<'_>) -> bool {
+        if Arc::weak_count(&self.pending) == 0 || self.escaper.is_within_request() {
+            return false;
+        }
+        let begin = || Box::pin(sleep_until(self.read_at + GRACE));
+        !self.pending.may_wait.load(Relaxed)
+            || self.grace.get_or_insert_with(begin).as_mut().poll(cx).is_pending()
     }
 
     fn on_write<T>(
@@ -146,15 +166,19 @@ impl<E: Escaper> AsyncRead for Socket<'_, E> {
     ) -> Poll<io::Result<()>> {
         let (this, start) = (self.get_mut(), buf.filled().len());
         while this.unread.is_empty() {
-            if this.idle_polls.is_none()
-                && pin!((&mut this.stream).take(READ_LEN_MAX)).poll_read(cx, buf)?.is_pending()
-            {
-                return this.poll_head_deadline(cx);
+            if this.idle_polls.is_none() {
+                match pin!((&mut this.stream).take(READ_LEN_MAX)).poll_read(cx, buf) {
+                    Poll::Pending => return this.poll_head_deadline(cx),
+                    // HTTP shows by itself whether a request is whole, so TLS may end without `close_notify`.
+                    Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {}
+                    Poll::Ready(result) => result?,
+                }
             }
             let read = &buf.filled()[start..];
             if read.is_empty() {
                 return this.poll_end(cx);
             }
+            this.read_at = Instant::now();
             if CONNECTION_LEN / 2 <= read.len() {
                 this.growth.raise_to(2 * read.len());
             }
@@ -220,6 +244,9 @@ const READ_LEN_MAX: u64 = (32 << 10) - 1;
 
 /// Up to this length, a copy of a response costs less than a write in two parts.
 const COPIED_LEN_MAX: usize = 2 << 10;
+
+/// A request that may wait, and need not, has its response within this time.
+const GRACE: Duration = Duration::from_millis(500);
 
 /// A body yields to other tasks between its pieces, so one poll without a write is not enough.
 const IDLE_POLLS_MAX: u8 = 6;

@@ -244,9 +244,12 @@ async fn a_client_that_has_ended_its_input_gets_the_answers_that_need_no_wait() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_input_cancels_only_a_request_that_may_wait_for_long() {
+async fn the_end_of_the_input_cancels_only_a_request_that_waits_for_long() {
     let lock = "acquire=00000000-0000-0000-0000-000000000001";
-    for (query, is_answered) in [("", true), (lock, true), (&format!("{lock}&queue=1m"), false)] {
+    let queued = &*format!("{lock}&queue=1m");
+    for (query, millis, is_answered) in
+        [("", 3_000, true), (lock, 3_000, true), (queued, 400, true), (queued, 600, false)]
+    {
         let (api, mut queue) = api(&Store::default());
         let (mut client, mut answer) = (open(api, 999, ()).0, String::new());
         let request = format!("PUT /v1/kv/a?{query} HTTP/1.1\r\nContent-Length: 1\r\n\r\nb");
@@ -255,7 +258,7 @@ async fn the_end_of_the_input_cancels_only_a_request_that_may_wait_for_long() {
         let Some(ToAgent::Request { client: reply, .. }) = queue.recv().await else {
             panic!("the agent has got no request");
         };
-        sleep(Duration::from_secs(3)).await;
+        sleep(Duration::from_millis(millis)).await;
         _ = reply.send(Ok(Response::text(200, "true").into()));
         client.read_to_string(&mut answer).await.unwrap();
         assert_eq!(answer.ends_with("true"), is_answered, "{query}: {answer}");

@@ -24,7 +24,7 @@ use tribune_api::dns::{Config, Rcode, Recursors};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-use super::silence::Silence;
+use super::recursor_health::RecursorHealth;
 use super::wire::{HEADER_LEN, first_question, len_max, rcode, write_name};
 use super::{ReceivedQuestion, Source, Transport};
 use crate::entropy;
@@ -37,7 +37,7 @@ pub struct Recursion {
     permits: Semaphore,
     /// A permit for each question that may wait for one of those.
     places: Semaphore,
-    silence: Silence,
+    health: RecursorHealth,
     /// The sockets of the questions in progress. If a question arrives from one of them, this agent is
     /// configured as its own recursor.
     origins: Mutex<Vec<Origin>>,
@@ -117,7 +117,7 @@ impl Default for Recursion {
         Self {
             permits: Semaphore::new(IN_PROGRESS_MAX),
             places: Semaphore::new(WAITING_MAX),
-            silence: Silence::default(),
+            health: RecursorHealth::default(),
             origins: Mutex::default(),
             failures: Mutex::default(),
         }
@@ -273,7 +273,7 @@ impl Recursion {
         if recursors.random {
             Rng::new(entropy::draw().ok()? as u64).shuffle(&mut addrs);
         }
-        self.silence.move_to_end(&mut addrs);
+        self.health.move_to_end(&mut addrs);
         for addr in addrs {
             let id = entropy::draw().ok()? as u16;
             packet[..2].copy_from_slice(&id.to_be_bytes());
@@ -285,14 +285,14 @@ impl Recursion {
             };
             match time::timeout(recursors.timeout, response).await {
                 Ok(Ok(response)) => {
-                    self.silence.on_response(addr);
+                    self.health.on_response(addr);
                     if is_definite(&response) {
                         return Some(response);
                     }
                     debug!(%addr, rcode = rcode(&response), "a recursor failed");
                 }
-                Ok(Err(error)) => self.silence.on_failure(addr, &error),
-                Err(_) => self.silence.on_failure(addr, &io::ErrorKind::TimedOut.into()),
+                Ok(Err(error)) => self.health.on_failure(addr, &error),
+                Err(_) => self.health.on_failure(addr, &io::ErrorKind::TimedOut.into()),
             }
         }
         None

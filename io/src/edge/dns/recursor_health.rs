@@ -17,7 +17,7 @@ use crate::throttle::LogThrottle;
 
 /// The failures of each recursor since its last response.
 #[derive(Debug, Default)]
-pub(super) struct Silence {
+pub(super) struct RecursorHealth {
     failures: Mutex<BTreeMap<SocketAddr, Failures>>,
     throttle: LogThrottle,
 }
@@ -29,7 +29,7 @@ struct Failures {
     trial_at: Instant,
 }
 
-impl Silence {
+impl RecursorHealth {
     /// Puts the silent recursors after the others.
     pub(super) fn move_to_end(&self, addrs: &mut [SocketAddr]) {
         let (now, mut failures) = (Instant::now(), lock(&self.failures));
@@ -49,10 +49,9 @@ impl Silence {
     }
 
     pub(super) fn on_failure(&self, addr: SocketAddr, error: &io::Error) {
-        let first = Failures { count: 0, trial_at: Instant::now() + TRIAL_INTERVAL };
         let mut failures = lock(&self.failures);
-        let count = &mut failures.entry(addr).or_insert(first).count;
-        *count = count.saturating_add(1);
+        let count = failures.get(&addr).map_or(1, |it| it.count.saturating_add(1));
+        failures.insert(addr, Failures { count, trial_at: Instant::now() + TRIAL_INTERVAL });
         if self.throttle.is_due(&addr.to_string()) {
             warn!(recursor = %addr, %error, "a recursor does not respond");
         }
@@ -62,24 +61,25 @@ impl Silence {
 /// A recursor also takes long for a name whose own servers are down.
 const FAILURES_MIN: u32 = 10;
 
-const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
+const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_recursor_comes_last_except_for_trials_until_it_responds() {
-    let (silence, both) =
-        (Silence::default(), [1, 2].map(|it| SocketAddr::from(([10, 0, 0, it], 53))));
+    let (health, both) =
+        (RecursorHealth::default(), [1, 2].map(|it| SocketAddr::from(([10, 0, 0, it], 53))));
     let is_first = || {
         let mut addrs = both;
-        silence.move_to_end(&mut addrs);
+        health.move_to_end(&mut addrs);
         addrs == both
     };
     for _ in 0..FAILURES_MIN {
         assert!(is_first());
-        silence.on_failure(both[0], &io::ErrorKind::TimedOut.into());
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        health.on_failure(both[0], &io::ErrorKind::TimedOut.into());
     }
     assert!(!is_first());
     tokio::time::sleep(TRIAL_INTERVAL).await;
     assert_eq!([is_first(), is_first()], [true, false]);
-    silence.on_response(both[0]);
+    health.on_response(both[0]);
     assert!(is_first());
 }

@@ -185,10 +185,11 @@ fn addresses_are_translated_for_clients_in_other_datacenters() {
         assert_eq!(agent.call("POST", "/v1/query", query.as_bytes()).status, 200);
     }
     for agent in [&all.one, &all.client] {
-        assert_eq!([address(agent, ""), address(agent, "?dc=dc2")], ["198.51.100.8"; 2]);
+        assert_eq!(["", "?dc=dc2", "?cached"].map(|it| address(agent, it)), ["198.51.100.8"; 3]);
         assert!(agent.dns(&dns::question("q.query.consul")).ends_with(&[198, 51, 100, 8]));
     }
     assert_eq!([address(&all.two, ""), address(&all.two, "?dc=dc1")], ["10.0.0.2"; 2]);
+    assert!(all.two.dns(&dns::question("q.query.dc1.consul")).ends_with(&[10, 0, 0, 2]));
     let rows = all.two.get("/v1/catalog/service/web?dc=dc2").body;
     let rows: serde_json::Value = serde_json::from_slice(&rows).unwrap();
     assert_eq!(rows[0]["ServiceAddress"], "10.0.0.2", "addresses are not translated inside dc2");

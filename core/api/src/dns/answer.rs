@@ -259,10 +259,9 @@ fn of_query(
 ) -> bool {
     if let Some(found) = question.found {
         let candidates = &mut found.instances.iter().map(|it| Candidate::of(&it.borrow()));
-        let config =
-            &Config { wan_addresses: zone.config.translate_wan_addrs, ..zone.config.clone() };
-        let is_remote = found.datacenter != zone.config.datacenter;
-        let config = if is_remote { config } else { zone.config };
+        let client = zone.config.client_datacenter.as_ref().unwrap_or(&zone.config.datacenter);
+        let wan_addresses = zone.config.translate_wan_addrs && found.datacenter != *client;
+        let config = &Config { wan_addresses, ..zone.config.clone() };
         let zone = &Zone { datacenter: &found.datacenter, config, ..*zone };
         let ttl = query_ttl(zone, &found.service, &found.ttl);
         return of_candidates(zone, question, name, candidates, ttl, rng, answer);

@@ -56,6 +56,9 @@ pub struct Config {
     /// Answer with the addresses tagged `wan`, where nodes and services have such.
     #[cbor(skip)]
     pub wan_addresses: bool,
+    /// The datacenter of the agent that has forwarded a question first, if that has said so.
+    #[n(16)]
+    pub client_datacenter: Option<String>,
     /// How long clients may cache the records of a node.
     #[n(11)]
     pub node_ttl: u32,
@@ -131,6 +134,7 @@ impl Config {
             enable_additional_node_meta_txt: true,
             translate_wan_addrs: false,
             wan_addresses: false,
+            client_datacenter: None,
             node_ttl: 0,
             service_ttl: ServiceTtl::default(),
             ptr_ttl: 0,

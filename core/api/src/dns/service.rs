@@ -118,6 +118,8 @@ fn host_and_port(
         Target::Ip(address) => zone.address_name(address),
         Target::Host(host) => host.to_owned(),
     };
+    // The port of the tag `wan` stands for the default one.
+    let named_port = named_port.filter(|it| *it != service.port);
     let port = named_port.unwrap_or_else(|| host::port(service, zone.config.wan_addresses));
     (host, u16::try_from(port).unwrap_or(0))
 }

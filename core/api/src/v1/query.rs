@@ -219,7 +219,7 @@ fn execute(name: &str, ask: &Ask<'_>) -> Result<Plan, Error> {
             Error::bad(format!("Error parsing 'connect' value: {why}"))
         })?,
     };
-    let translates = ask.request.agent.is_none() && ask.context.translate_wan_addrs;
+    let translates = ask.agent() == ask.context.node && ask.context.translate_wan_addrs;
     let own = translates.then_some(ask.context.datacenter.as_str());
     let execution = Execution {
         wan_addresses_outside: ask.param(wan::PARAMETER).or(own).map(str::to_owned),

@@ -16,8 +16,8 @@
 mod costly;
 mod encode;
 mod recursor;
+mod recursor_health;
 mod repeat;
-mod silence;
 pub mod srv;
 mod tcp;
 mod udp;
@@ -307,12 +307,13 @@ fn ask<S: Source>(
     recipient: Recipient,
 ) -> impl Future<Output = Result<Response, Error>> + use<S> {
     let config = &*source.config();
+    let client_datacenter = config.client_datacenter.as_ref().unwrap_or(&config.datacenter);
     let forwarded = ForwardedQuestion {
         packet: question.packet.clone(),
         tcp: question.transport == Transport::Tcp,
         client: question.from.ip(),
         node: config.node.clone(),
-        zone: config.clone(),
+        zone: Config { client_datacenter: Some(client_datacenter.clone()), ..config.clone() },
         translate_wan_addrs: config.translate_wan_addrs,
         token: None,
     };

@@ -179,7 +179,10 @@ pub(crate) fn expect_check_to_follow_its_session(agent: &Agent) {
         let id = create_session(agent, &session("esm"));
         expect("passing");
         create_session(agent, &session("dependent"));
+        let successor = create_session(agent, &session("esm"));
         write(agent, &format!("session/destroy/{id}"), "");
+        assert_eq!(column(agent, "health/node/monitor?consistent", "Status"), json!(["passing"]));
+        write(agent, &format!("session/destroy/{successor}"), "");
         eventually("both have ended", || column(agent, "session/node/monitor", "ID") == json!([]));
     }
     expect("critical");

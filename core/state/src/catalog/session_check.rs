@@ -1,5 +1,5 @@
 //! Checks of the type `session`. A program without an agent uses one to show that it lives: the check passes when a session
-//! with its `SessionName` begins on its node, and turns critical when such a session ends.
+//! with its `SessionName` begins on its node, and turns critical when the last such session ends.
 
 use super::{Check, Status, Table, fold};
 use crate::format::Format;
@@ -36,9 +36,16 @@ pub(crate) fn follow_session(tx: &mut Tx<'_>, session: &Session, exists: bool) {
     let node = fold(&session.node);
     let checks = tx.state.catalog.nodes.get(&node).into_iter().flat_map(|it| it.checks.values());
     let followers = checks.filter(|it| it.session_name() == Some(&session.name));
+    let followers: Vec<_> = followers.map(|it| Check::clone(it)).collect();
+    // A program that has restarted has its new session before the old one ends.
+    let has_successor =
+        || tx.state.all().node_sessions(&node).1.iter().any(|it| it.name == session.name);
+    if followers.is_empty() || !exists && has_successor() {
+        return;
+    }
     let (status, state) =
         if exists { (Status::Passing, "in force") } else { (Status::Critical, "is invalid") };
-    for mut check in followers.map(|it| Check::clone(it)).collect::<Vec<_>>() {
+    for mut check in followers {
         check.set_status_word(status.as_str());
         check.output = format!("Session '{}' {state}", session.id);
         tx.state.catalog.put_check(&node, check, &mut tx.effects);

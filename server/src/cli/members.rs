@@ -59,8 +59,10 @@ impl Members {
             query.push(("wan", "1"));
         }
         let members = client.get("/v1/agent/members", &query).and_then(|it| it.json());
-        let mut members: Vec<Member> =
+        // A client agent has no WAN pool.
+        let members: Option<Vec<Member>> =
             members.map_err(|error| format!("Error retrieving members: {error}"))?;
+        let mut members = members.unwrap_or_default();
         members.retain(|it| status.is_match(it.status()));
         if members.is_empty() {
             return Err(Failure::silent(2));

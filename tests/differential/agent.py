@@ -84,7 +84,7 @@ class Agent:
             health = self.call("GET", f"/v1/health/node/{self.name}", token=token)[0]
             node = self.call("GET", f"/v1/catalog/node/{self.name}", token=token)[0]
             return health.status == node.status == 200 and bool(
-                health.body and node.body["Node"]["Meta"]
+                health.body and node.body and node.body["Node"]["Meta"]
             )
 
         wait_until(f"the catalog has {self.name}", is_registered)

@@ -132,18 +132,17 @@ def _(step: Step, answer: Answer) -> Answer:
 
 @omits("Checks of a changed service")
 def _(step: Step, consul: Cluster) -> bool:
-    if not step.target.startswith(("/v1/health/checks/", "SRV ")) and not step.token:
-        return False
-    query = "?dc=dc2" if "dc2" in step.target else ""
-    for check in consul.manage("GET", f"/v1/health/state/any{query}"):
-        if check["ServiceID"]:
-            services = consul.manage("GET", f"/v1/catalog/node/{check['Node']}{query}")["Services"]
-            names = [
-                it["Service"]
-                for key, it in services.items()
-                if key.lower() == check["ServiceID"].lower()
-            ]
-            if names != [check["ServiceName"]]:
+    named = re.match(r"/v1/health/checks/(\w+)|SRV .*?([\w-]+)(\._tcp)?\.service", step.target)
+    if step.token or (step.target.startswith("SRV ") and ".query." in step.target):
+        names = ["web", "db"]
+    else:
+        names = [(named[1] or named[2]).lstrip("_")] if named else []
+    for name in names:
+        for datacenter in ["dc1"] if consul.has_tokens else ["dc1", "dc2"]:
+            instances = consul.manage("GET", f"/v1/health/service/{name}?dc={datacenter}")
+            own = [check for it in instances for check in it["Checks"] if check["ServiceID"]]
+            listed = consul.manage("GET", f"/v1/health/checks/{name}?dc={datacenter}")
+            if len(own) != len(listed) or any(it["ServiceName"] != name for it in own):
                 return True
     return False
 
@@ -180,6 +179,14 @@ def written_nodes(step: Step, consul: Cluster) -> list[tuple[str, str, dict[str,
             written.append((row["Node"], row.get("ID", ""), ids))
             ids = ids | {row["Node"]: row.get("ID", "")}
     return written
+
+
+def renamed_nodes(step: Step, consul: Cluster) -> list[str]:
+    """The former names of the nodes that a step renames, in lower case."""
+    names = []
+    for name, new, ids in written_nodes(step, consul):
+        names += [old.lower() for old in ids if new and ids[old] == new and old != name]
+    return names
 
 
 def id_of(name: str, ids: dict[str, str]) -> str | None:
@@ -266,7 +273,7 @@ def _(step: Step, consul: Cluster) -> bool:
 
 @omits("Rules and the case of names")
 def _(step: Step, consul: Cluster) -> bool:
-    return consul.has_tokens and "N1" in step.to_line()
+    return consul.has_tokens and any(it in step.to_line() for it in ["N1", "Web-1"])
 
 
 @omits("Unknown services and checks")
@@ -288,7 +295,7 @@ def _(step: Step, consul: Cluster) -> bool:
 @omits("Forbidden reads in a transaction")
 def _(step: Step, consul: Cluster) -> bool:
     return bool(step.token) and any(
-        operations(step, it, "get") for it in ["KV", "Node", "Service", "Check"]
+        operations(step, it, "get", "get-tree") for it in ["KV", "Node", "Service", "Check"]
     )
 
 
@@ -323,3 +330,52 @@ def _(step: Step, consul: Cluster) -> bool:
     )
     known = [service.get("ID") or service.get("Service"), *(node["Services"] if node else [])]
     return step.body["Check"]["ServiceID"] not in known
+
+
+@rewrites("Forbidden writes without an effect")
+def _(step: Step, answer: Answer) -> Answer:
+    names_query = step.token and step.target.startswith("/v1/query/@")
+    return Answer(500) if names_query and answer.status == 403 else answer
+
+
+@omits("Sessions with only a TTL")
+def _(step: Step, consul: Cluster) -> bool:
+    renamed = renamed_nodes(step, consul)
+    sessions = consul.manage("GET", "/v1/session/list") if renamed else []
+    return any(
+        it["TTL"] and not it["NodeChecks"] and it["Node"].lower() in renamed for it in sessions
+    )
+
+
+@omits("`check-not-exists`")
+def _(step: Step, consul: Cluster) -> bool:
+    return step.token == "reader" and bool(operations(step, "KV", "check-not-exists"))
+
+
+@omits("Rows of another owner")
+def _(step: Step, consul: Cluster) -> bool:
+    if not step.token or step.is_read():
+        return False
+    if renamed_nodes(step, consul):
+        return True
+    if step.target.startswith("/v1/agent/service/register"):
+        service = step.body.get("ID") or step.body["Name"]
+        checks = consul.manage("GET", "/v1/agent/checks")
+        names = ["c1", f"service:{service}"]
+        return any(checks[it]["ServiceID"] != service for it in names if it in checks)
+    if step.target != "/v1/catalog/register" or "Check" not in step.body:
+        return False
+    check = step.body["Check"]
+    name, service = check.get("CheckID", check["Name"]), check.get("ServiceID", "")
+    stored = consul.manage("GET", f"/v1/health/node/{step.body['Node']}")
+    owners = [it["ServiceID"] for it in stored if it["CheckID"].lower() == name.lower()]
+    return any(it != service for it in [*owners, *([""] if name == "serfHealth" else [])])
+
+
+@omits("Permissions for stored rows")
+def _(step: Step, consul: Cluster) -> bool:
+    if step.token and step.target.startswith("/v1/catalog/node/"):
+        node = consul.manage("GET", step.target)
+        return bool(node) and any(key != it["Service"] for key, it in node["Services"].items())
+    verbs = ["set", "cas", "delete", "delete-cas"]
+    return bool(step.token) and any(operations(step, it, *verbs) for it in ["Service", "Check"])

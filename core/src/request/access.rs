@@ -150,10 +150,6 @@ impl<A: Answers> Arrival<'_, A> {
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
-        if let Plan::Write(write) = &mut plan {
-            // The permissions depend on the rows that it means. The leader resolves them again, with a newer state.
-            state.resolve_ids(&mut write.entry);
-        }
         if plan.grants_access()
             && let Some(strict) = caller.strict()
         {
@@ -200,7 +196,12 @@ impl<A: Answers> Arrival<'_, A> {
             let is_known = found.is_some();
             let caller =
                 Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
-            (is_known, self.plan(request, &caller), caller)
+            let mut plan = self.plan(request, &caller);
+            if let Plan::Write(write) = &mut plan {
+                // The permissions depend on the rows that it means. The leader resolves them again, with a newer state.
+                self.view.snapshot.resolve_ids(&mut write.entry);
+            }
+            (is_known, plan, caller)
         };
         let (view, (mut is_known, plan, caller)) = (self.view, planned(found));
         if view.is_server && !is_confirmed {

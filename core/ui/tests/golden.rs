@@ -248,7 +248,8 @@ fn service<'a>(text: &'a str, list: &'a List) -> Service<'a> {
     };
     Service {
         frame: frame(text, Section::Services),
-        name: text,
+        // With a space, the name would be missing from DNS.
+        name: text.rsplit(' ').next().unwrap_or(text),
         tags: vec![text],
         counts: counts(&[(Health::Critical, 1)]),
         versions: vec![("1.0", 2, 0), (text, 1, 1)],

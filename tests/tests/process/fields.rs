@@ -68,7 +68,9 @@ fn fields(name: &str, value: &Value) -> BTreeSet<(String, Option<String>)> {
             inner.chain([(name.to_owned(), None)]).collect()
         }
         Value::Array(items) => items.iter().flat_map(|it| fields(name, it)).collect(),
-        _ => [(name.to_owned(), Some(value.to_string()))].into(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            [(name.to_owned(), Some(value.to_string()))].into()
+        }
     }
 }
 

@@ -177,7 +177,7 @@ impl Parser<'_> {
             match it {
                 '"' => return Ok(escape::decode(&self.text[start..self.at - 1], unknown)),
                 '\\' => {
-                    self.at += self.peek().ok_or_else(|| self.expected("an escape"))?.len_utf8()
+                    self.at += self.peek().ok_or_else(|| self.expected("an escape"))?.len_utf8();
                 }
                 _ => {}
             }

@@ -85,6 +85,7 @@ fn a_key_is_replaced_without_interrupting_requests() {
     let join = format!("-join={}", server.lan);
     let encrypt = format!("-encrypt={OLD}");
     let mut outdated = Agent::prepare_as("c2", &["-bind=127.0.0.1", &join, &encrypt]);
+    outdated.arguments.extend(["-retry-max=1", "-retry-interval=1s"].map(str::to_owned));
     outdated.spawn();
     assert_eq!(outdated.wait(), Some(1), "{}", outdated.log());
     assert_eq!(alive(&server), 2);

@@ -122,6 +122,7 @@ fn with_auto_encrypt_a_client_agent_gets_a_certificate_for_a_token_that_may_writ
 
     let mut client =
         Agent::prepare_as("c1", &["-bind=127.0.0.1", &format!("-join={}", server.lan)]);
+    client.arguments.extend(["-retry-max=3", "-retry-interval=1s"].map(str::to_owned));
     let settings = format!("ca_file = {:?} auto_encrypt {{ tls = true }}", pem("consul-agent-ca"));
     spawn(&mut client, &settings);
     assert_eq!(client.wait(), Some(1));

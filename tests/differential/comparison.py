@@ -10,8 +10,8 @@ from .cluster import Cluster
 from .side import Side
 from .step import Answer, Step
 
-# How long a write may take to reach a read: agents synchronise, and caches follow.
-SETTLE_SECONDS = 0.6
+# A write takes time to reach a read: agents synchronise, and caches follow.
+READ_ATTEMPTS = 25
 
 
 @dataclass(frozen=True)
@@ -47,14 +47,13 @@ def compare(clusters: list[Cluster], steps: list[Step]) -> Result:
         if exceptions.leaves_out(step, clusters[0]):
             continue
         sent += 1
-        deadline = time.monotonic() + SETTLE_SECONDS
-        while True:
+        for _ in range(READ_ATTEMPTS if step.is_read() else 1):
             answers = [exceptions.normalise(step, it.execute(step)) for it in sides]
             if answers[0] == answers[1]:
                 break
-            if not step.is_read() or time.monotonic() > deadline:
-                return Result(Difference(steps[: position + 1], answers), sent)
             time.sleep(0.02)
+        else:
+            return Result(Difference(steps[: position + 1], answers), sent)
     return Result(None, sent)
 
 

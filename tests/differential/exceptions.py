@@ -369,7 +369,7 @@ def _(step: Step, consul: Cluster) -> bool:
     name, service = check.get("CheckID", check["Name"]), check.get("ServiceID", "")
     stored = consul.manage("GET", f"/v1/health/node/{step.body['Node']}")
     owners = [it["ServiceID"] for it in stored if it["CheckID"].lower() == name.lower()]
-    return any(it != service for it in [*owners, *([""] if name == "serfHealth" else [])])
+    return any(it != service for it in owners)
 
 
 @omits("Permissions for stored rows")

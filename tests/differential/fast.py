@@ -35,7 +35,8 @@ class Generator:
         self.nodes = self.some(["n1", "n2", "N1", "n3"])
         self.services = self.some(["web", "db"])
         self.service_ids = self.some(["web", "db", "web-1", "Web-1"])
-        self.check_ids = self.some(["c1", "c2", "C1", "serfHealth"])
+        # Not `serfHealth`: once a minute, Consul removes each node that has it and is no member.
+        self.check_ids = self.some(["c1", "c2", "C1"])
         self.has_dc2 = not has_tokens and self.chance(0.3)
         self.sessions = ["none"]
         self.queries = ["none"]
@@ -288,7 +289,7 @@ class Generator:
         rules = {"Service": self.rng.choice(self.services)} | self.optional(
             OnlyPassing=True,
             Tags=[self.rng.choice(["v1", "!v1"])],
-            IgnoreCheckIDs=["c1"],
+            IgnoreCheckIDs=["c2"],
             ServiceMeta={"env": self.rng.choice(WORDS)},
         )
         if self.has_dc2:

@@ -8,8 +8,9 @@ use tribune_fuzz::fuzz_target;
 fuzz_target!(|text: &str| {
     let _ = parse(text, Format::Hcl);
     let _ = parse(text, Format::Json);
-    for name in ["a.json", "a.yml", "a.properties", ".env", "a/data"] {
+    for name in ["a.json", "a.yml", "a.toml", "a.properties", ".env", "a/data"] {
         let _ = syntax::check(name, text.as_bytes(), None);
         let _ = syntax::expand(name, text.as_bytes());
+        let _ = syntax::expand_with(name, text.as_bytes(), syntax::Lists::Indexed);
     }
 });

@@ -2,12 +2,13 @@
 //! share these rules. An error names the line, and quotes no value.
 
 mod dotenv;
-mod events;
+pub(crate) mod events;
 mod properties;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use tribune_base::{hcl, text};
@@ -20,6 +21,7 @@ pub(crate) enum Format {
     Json,
     Yaml,
     Hcl,
+    Toml,
     Properties,
     Dotenv,
     Text,
@@ -34,6 +36,15 @@ pub struct Setting {
     pub value: String,
     /// Its line in the file.
     pub line: usize,
+}
+
+/// What becomes of a list in a file.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Lists {
+    /// One setting, whose value is JSON.
+    Json,
+    /// Settings for each item, named as Spring binds them: `hosts[0]`.
+    Indexed,
 }
 
 /// Checks a new value. Its format follows from the name of the key, from its `previous` value, or from its beginning.
@@ -55,19 +66,33 @@ pub fn is_flag(key: &str) -> bool {
     key.starts_with(flags::FOLDER) && !key.ends_with('/')
 }
 
-/// The settings of a file. `None`: its name stands for no format with settings.
+/// Whether a key is a feature flag that has no effect for any caller: it is `false` for all, or disabled.
+pub fn is_flag_off(key: &str, value: &[u8]) -> bool {
+    is_flag(key)
+        && flags::text::document(value).is_ok_and(|it| Flag::of(&it).is_ok_and(flags::edit::is_off))
+}
+
+/// The settings of a file, with lists as JSON. `None`: its name stands for no format with settings.
 pub fn expand(name: &str, content: &[u8]) -> Option<Result<Vec<Setting>, String>> {
-    let split: fn(&str) -> _ = match Format::of_name(name)? {
-        Format::Json => |it| tree::settings(events::json(it)?),
-        Format::Yaml => |it| tree::settings(events::yaml(it)),
-        Format::Properties => |it| properties::settings(it).collect(),
-        Format::Dotenv => |it| dotenv::settings(it).collect(),
-        Format::Hcl | Format::Text => return None,
+    expand_with(name, content, Lists::Json)
+}
+
+/// Like [`expand`], with a choice for lists.
+pub fn expand_with(
+    name: &str,
+    content: &[u8],
+    lists: Lists,
+) -> Option<Result<Vec<Setting>, String>> {
+    let format = Format::of_name(name)?;
+    let split: fn(&str, Lists) -> _ = match format {
+        Format::Json => |it, lists| tree::settings(events::json(it)?, lists),
+        Format::Yaml => |it, lists| tree::settings(events::yaml(it), lists),
+        Format::Properties => |it, _| properties::settings(it),
+        Format::Dotenv => |it, _| dotenv::settings(it).collect(),
+        Format::Hcl | Format::Toml | Format::Text => return None,
     };
-    let settings = text::decode(content)
-        .map_err(|it| it.to_string())
-        .and_then(|it| split(&with_line_feeds(&it)));
-    Some(settings.and_then(|it| check_unique(it.iter().cloned().map(Ok)).map(|()| it)))
+    let settings = format.text(content).and_then(|it| split(&it, lists));
+    Some(settings.and_then(|it| check_unique(&it).map(|()| it)))
 }
 
 impl Format {
@@ -93,8 +118,9 @@ impl Format {
             "hcl" => Self::Hcl,
             "properties" => Self::Properties,
             "env" => Self::Dotenv,
-            "conf" | "ctmpl" | "ini" | "json5" | "jsonc" | "jsonl" | "md" | "tmpl" | "toml"
-            | "tpl" | "txt" => Self::Text,
+            "toml" => Self::Toml,
+            "conf" | "ctmpl" | "ini" | "json5" | "jsonc" | "jsonl" | "md" | "tmpl" | "tpl"
+            | "txt" => Self::Text,
             _ => return None,
         })
     }
@@ -121,56 +147,85 @@ impl Format {
             Self::Json => "JSON",
             Self::Yaml => "YAML",
             Self::Hcl => "HCL",
+            Self::Toml => "TOML",
             Self::Properties => "a valid .properties file",
             Self::Dotenv => "a valid .env file",
-            Self::Text => "text",
+            Self::Text => "a finished text",
         };
         self.check_syntax(value).map_err(|it| format!("Not {name}: {it}"))?;
         check_flag(key, value)
     }
 
     fn check_syntax(self, value: &[u8]) -> Result<(), String> {
-        let text = || match text::decode(value) {
-            Ok(_) if value.contains(&0) => {
-                Err("line 1: the text is UTF-16 or binary: save it as UTF-8".to_owned())
-            }
-            Ok(text) => Ok(with_line_feeds(&text)),
-            // Java also reads these files as Latin-1.
-            Err(_) if self == Self::Properties => {
-                Ok(with_line_feeds(&value.iter().copied().map(char::from).collect::<String>()))
-            }
-            Err(error) => Err(error.to_string()),
-        };
+        if self == Self::Text {
+            return text::decode(value).map_or(Ok(()), |it| self.check_merged(&it));
+        }
+        if value.contains(&0) && text::decode(value).is_ok() {
+            return Err("line 1: the text is UTF-16 or binary: save it as UTF-8".to_owned());
+        }
+        let text = self.text(value)?;
         match self {
-            Self::Json => events::json(&text()?)?.try_for_each(|it| it.map(drop)),
-            Self::Yaml => events::yaml(&text()?).try_for_each(|it| it.map(drop)),
-            Self::Hcl => {
-                hcl::parse(&text()?, hcl::Format::Hcl).map(drop).map_err(|it| it.to_string())
+            Self::Json => events::check(events::json(&text)?),
+            Self::Yaml => events::check(events::yaml(&text)),
+            Self::Hcl => hcl::parse(&text, hcl::Format::Hcl).map(drop).map_err(|it| it.to_string()),
+            Self::Toml => check_toml(&text),
+            Self::Properties => {
+                properties::documents(&text)?.iter().try_for_each(|it| check_unique(it))
             }
-            Self::Properties => properties::documents(&text()?).try_for_each(check_unique),
-            Self::Dotenv => check_unique(dotenv::settings(&text()?)),
+            Self::Dotenv => check_unique(&dotenv::settings(&text).collect::<Result<Vec<_>, _>>()?),
             Self::Text => Ok(()),
         }
     }
+
+    /// The text of a file, with line feeds.
+    fn text(self, content: &[u8]) -> Result<String, String> {
+        let text = match text::decode(content) {
+            Ok(text) => text,
+            // Java also reads these files as Latin-1. A byte order mark rules that out.
+            Err(_) if self == Self::Properties && !has_byte_order_mark(content) => {
+                Cow::Owned(content.iter().copied().map(char::from).collect())
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        self.check_merged(&text).map(|()| text)
+    }
+
+    /// Looks for git's conflict markers. Prose can have a line that resembles one, so a plain text needs both.
+    fn check_merged(self, text: &str) -> Result<(), String> {
+        let find = |marker: &str| {
+            let is_marker = |it: &str| it.split(' ').next() == Some(marker);
+            text.lines().position(is_marker)
+        };
+        let (opening, closing) = (find("<<<<<<<"), find(">>>>>>>"));
+        let found = if self == Self::Text { closing.and(opening) } else { opening.or(closing) };
+        let Some(n) = found else { return Ok(()) };
+        Err(format!("line {}: git has left a conflict marker: finish the merge", n + 1))
+    }
 }
 
-fn with_line_feeds(text: &str) -> String {
-    text.replace("\r\n", "\n").replace('\r', "\n")
+fn has_byte_order_mark(content: &[u8]) -> bool {
+    matches!(content, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
 }
 
-fn check_unique(settings: impl Iterator<Item = Result<Setting, String>>) -> Result<(), String> {
+fn check_toml(text: &str) -> Result<(), String> {
+    let Err(error) = toml::de::DeTable::parse(text) else { return Ok(()) };
+    let before = error.span().and_then(|it| text.get(..it.start)).unwrap_or_default();
+    Err(format!("line {}: {}", before.split('\n').count(), error.message()))
+}
+
+fn check_unique(settings: &[Setting]) -> Result<(), String> {
     let mut paths = BTreeSet::new();
-    for setting in settings {
-        let Setting { path, line, .. } = setting?;
-        if let Some(path) = paths.replace(path) {
-            return Err(repeated(line, &path));
+    for Setting { path, line, .. } in settings {
+        if !paths.insert(path) {
+            return Err(format!("line {line}: {}", repeated(path)));
         }
     }
     Ok(())
 }
 
-fn repeated(line: usize, name: &str) -> String {
-    format!("line {line}: the key {name:?} is repeated")
+fn repeated(name: &str) -> String {
+    format!("the key {name:?} is repeated")
 }
 
 fn second_document(line: usize) -> String {

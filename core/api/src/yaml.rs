@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 use serde_json::{Map, Number, Value};
+
+use crate::syntax::events::{self, Event, Events, Scalar};
 
 /// The program whose reading of YAML is wanted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -16,7 +17,7 @@ pub enum Dialect {
 
 /// Reads a document. The error names the line.
 pub fn parse(text: &str, dialect: Dialect) -> Result<Value, String> {
-    let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let events = events::unchecked_yaml(text.trim_start_matches('\u{feff}'));
     let mut reader = Reader { events, dialect, anchors: BTreeMap::new(), line: 1, copied: 0 };
     reader.document().map_err(|it| format!("line {}: {it}", reader.line))
 }
@@ -58,7 +59,7 @@ fn number(word: &str) -> Option<Number> {
 }
 
 struct Reader<'a> {
-    events: Parser<'a, StrInput<'a>>,
+    events: Events<'a>,
     dialect: Dialect,
     anchors: BTreeMap<usize, Value>,
     line: usize,
@@ -80,28 +81,25 @@ impl<'a> Reader<'a> {
     }
 
     fn event(&mut self) -> Result<Event<'a>, String> {
-        let Some(next) = self.events.next() else { return Ok(Event::StreamEnd) };
-        self.line = next.as_ref().map_or_else(|it| it.marker().line(), |it| it.1.start.line());
-        next.map(|it| it.0).map_err(|it| it.info().to_owned())
+        let Some((event, line)) = self.events.next() else { return Ok(Event::End) };
+        self.line = line;
+        event
     }
 
     /// `None`: the list or the text has ended.
     fn value(&mut self, depth: usize) -> Result<Option<Value>, String> {
         check_depth(depth)?;
         let (anchor, value) = match self.event()? {
-            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
-                return self.value(depth);
-            }
-            Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => return Ok(None),
+            Event::End => return Ok(None),
             Event::Alias(it) => {
                 (it, self.anchors.get(&it).ok_or("the alias has no value")?.clone())
             }
-            Event::Scalar(text, style, it, tag) => (it, self.scalar(&text, style, tag.as_deref())?),
-            Event::SequenceStart(it, _) => {
+            Event::Scalar(scalar, node) => (node.anchor, self.scalar(&scalar, node.tag)?),
+            Event::List(node) => {
                 let items = std::iter::from_fn(|| self.value(depth + 1).transpose());
-                (it, items.collect::<Result<_, _>>()?)
+                (node.anchor, items.collect::<Result<_, _>>()?)
             }
-            Event::MappingStart(it, _) => (it, self.entries(depth + 1)?.into()),
+            Event::Map(node) => (node.anchor, self.entries(depth + 1)?.into()),
         };
         if anchor != 0 {
             self.count(&value, depth)?;
@@ -110,13 +108,14 @@ impl<'a> Reader<'a> {
         Ok(Some(value))
     }
 
-    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+    fn scalar(&self, scalar: &Scalar<'_>, tag: Option<String>) -> Result<Value, String> {
+        let Scalar { text, is_plain } = scalar;
         match tag {
-            Some(tag) if tag.suffix != "str" => Err("the only supported tag is !!str".into()),
-            None if style == ScalarStyle::Plain => {
+            Some(tag) if tag != "str" => Err("the only supported tag is !!str".into()),
+            None if *is_plain => {
                 self.dialect.word(text).ok_or_else(|| format!("the number {text} is not finite"))
             }
-            _ => Ok(text.into()),
+            _ => Ok(Value::from(&**text)),
         }
     }
 
@@ -124,22 +123,23 @@ impl<'a> Reader<'a> {
         let (mut entries, mut merged) = (Map::new(), Map::new());
         let is_flagd = self.dialect == Dialect::Flagd;
         loop {
-            let event = self.event()?;
-            if event == Event::MappingEnd {
-                return Ok(merged.into_iter().chain(entries).collect());
-            }
-            let Event::Scalar(key, style, _, tag) = event else {
-                return Err("a key is not a text".into());
+            let (scalar, tag) = match self.event()? {
+                Event::End => return Ok(merged.into_iter().chain(entries).collect()),
+                Event::Scalar(scalar, node) => (scalar, node.tag),
+                Event::Alias(_) | Event::List(_) | Event::Map(_) => {
+                    return Err("a key is not a text".into());
+                }
             };
-            if is_flagd && entries.contains_key(&*key) {
+            let key = &*scalar.text;
+            if is_flagd && entries.contains_key(key) {
                 return Err(format!("the key {key:?} is repeated"));
             }
-            if !is_flagd && !self.scalar(&key, style, tag.as_deref())?.is_string() {
+            if !is_flagd && !self.scalar(&scalar, tag)?.is_string() {
                 return Err(format!("the key {key} is not a text: put it in quotes"));
             }
             let value = self.value(depth)?.unwrap_or_default();
-            if key != "<<" || style != ScalarStyle::Plain {
-                entries.insert(key.into_owned(), value);
+            if key != "<<" || !scalar.is_plain {
+                entries.insert(key.to_owned(), value);
                 continue;
             }
             let maps = if let Value::Array(maps) = value { maps } else { vec![value] };

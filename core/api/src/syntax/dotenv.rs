@@ -32,7 +32,14 @@ fn assignment<'a>(
     let (mut chars, mut value) = (rest.trim_start().chars(), String::new());
     let Some(quote @ ('"' | '\'')) = chars.next() else {
         let comment = [" #", "\t#"].iter().filter_map(|it| rest.find(it)).min();
-        return Ok((name, rest[..comment.unwrap_or(rest.len())].trim().to_owned()));
+        let (value, comment) = rest.split_at(comment.unwrap_or(rest.len()));
+        // Node's dotenv takes backticks for quotes, and Compose does not.
+        if value.trim().strip_prefix('`').is_some_and(|it| !it.contains('`'))
+            && comment.contains('`')
+        {
+            return Err("programs disagree about # between backticks: use ' or \" instead");
+        }
+        return Ok((name, value.trim().to_owned()));
     };
     loop {
         value.push(match chars.next() {
@@ -47,6 +54,14 @@ fn assignment<'a>(
                     Some('t') => '\t',
                     other => other.unwrap_or_default(),
                 }
+            }
+            // In `'C:\dir\'`, the quote still ends the value.
+            Some('\\')
+                if quote == '\''
+                    && chars.as_str().strip_prefix(quote).is_some_and(|it| !is_comment(it)) =>
+            {
+                chars.next();
+                quote
             }
             Some(it) => it,
             None => {

@@ -1,59 +1,124 @@
-//! YAML and JSON as one stream of events, in which scalars keep their spelling and a repeated key is an error.
+//! YAML and JSON as one stream of events, in which scalars keep their spelling.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use granit_parser::{Event as YamlEvent, Parser, ScalarStyle};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
-/// An event with its line.
-pub(super) type Item<'a> = Result<(Event<'a>, usize), String>;
-pub(super) type Events<'a> = Box<dyn Iterator<Item = Item<'a>> + 'a>;
+/// The events or the first error, each with its line.
+pub(crate) type Events<'a> = Box<dyn Iterator<Item = (Result<Event<'a>, String>, usize)> + 'a>;
+
+/// The documents of a text follow each other like the items of a list.
+pub(crate) enum Event<'a> {
+    Scalar(Scalar<'a>, Properties),
+    /// The items follow, and then `End`.
+    List(Properties),
+    /// Keys and values follow in turn, and then `End`.
+    Map(Properties),
+    End,
+    /// Stands for the node with this anchor.
+    Alias(usize),
+}
+
+pub(crate) struct Scalar<'a> {
+    pub(crate) text: Cow<'a, str>,
+    /// Whether it has no quotes, and so may stand for a number, a boolean or null.
+    pub(crate) is_plain: bool,
+}
+
+/// What YAML can write before a node.
+#[derive(Default)]
+pub(crate) struct Properties {
+    /// Zero: it has none.
+    pub(crate) anchor: usize,
+    /// Without its leading `!` or `!!`.
+    pub(crate) tag: Option<String>,
+}
 
 pub(super) const DEPTH_MAX: usize = 128;
 
+/// A repeated key is an error.
 pub(super) fn yaml(text: &str) -> Events<'_> {
-    checked(Parser::new_from_str(text).map(|it| match it {
-        Ok((event, span)) => Ok((event, span.start.line())),
-        Err(error) => Err(format!("line {}: {}", error.marker().line(), error.info())),
+    checked(unchecked_yaml(text))
+}
+
+/// Like the parsers of Python, Java and Go, this accepts less indentation than YAML 1.2 asks for.
+pub(crate) fn unchecked_yaml(text: &str) -> Events<'_> {
+    let options = granit_parser::options! { bom_inside_document_as_content: true };
+    Box::new(Parser::new_from_str_with_options(text, options).filter_map(|it| match it {
+        Ok((event, span)) => Some((Ok(converted(event)?), span.start.line())),
+        Err(error) => Some((Err(error.info()), error.marker().line())),
     }))
+}
+
+/// `None`: the event only marks the bounds of a document.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the parser may add variants")]
+fn converted(event: YamlEvent<'_>) -> Option<Event<'_>> {
+    let properties = Properties {
+        anchor: event.anchor_id().unwrap_or_default(),
+        tag: event.tag().map(|it| it.suffix().to_owned()),
+    };
+    Some(match event {
+        YamlEvent::Scalar { value, style, .. } => {
+            let is_plain = matches!(style, ScalarStyle::Plain { .. });
+            let text = if style.is_omitted() { "".into() } else { value };
+            Event::Scalar(Scalar { text, is_plain }, properties)
+        }
+        YamlEvent::SequenceStart { .. } => Event::List(properties),
+        YamlEvent::MappingStart { .. } => Event::Map(properties),
+        YamlEvent::SequenceEnd { .. } | YamlEvent::MappingEnd { .. } => Event::End,
+        YamlEvent::Alias { anchor_id, .. } => Event::Alias(anchor_id),
+        _ => return None,
+    })
 }
 
 /// `serde_json` checks the text. Its values would lose the spelling of numbers, and repeated keys.
 pub(super) fn json(text: &str) -> Result<Events<'_>, String> {
-    serde_json::from_str::<IgnoredAny>(text).map_err(|it| json_error(&it, it.line()))?;
+    if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
+        let why = common_mistake(text, &error).map_or_else(|| reason(&error), str::to_owned);
+        return Err(format!("line {}: {why}", error.line()));
+    }
     let (mut rest, mut line) = (text, 1);
-    Ok(checked(std::iter::from_fn(move || {
+    let scalar = |text, is_plain| Event::Scalar(Scalar { text, is_plain }, Properties::default());
+    Ok(checked(Box::new(std::iter::from_fn(move || {
         let (gap, token) = rest.split_at(rest.find(|it| !" \t\n,:".contains(it))?);
         line += gap.matches('\n').count();
         let (event, len) = match token.as_bytes()[0] {
-            b'{' => (Event::MappingStart(0, None), 1),
-            b'}' => (Event::MappingEnd, 1),
-            b'[' => (Event::SequenceStart(0, None), 1),
-            b']' => (Event::SequenceEnd, 1),
+            b'{' => (Event::Map(Properties::default()), 1),
+            b'[' => (Event::List(Properties::default()), 1),
+            b'}' | b']' => (Event::End, 1),
             b'"' => {
                 let mut strings = Deserializer::from_str(token).into_iter::<String>();
                 match strings.next()? {
-                    Ok(it) => (
-                        Event::Scalar(it.into(), ScalarStyle::DoubleQuoted, 0, None),
-                        strings.byte_offset(),
-                    ),
-                    Err(error) => return Some(Err(json_error(&error, line))),
+                    Ok(it) => (scalar(it.into(), false), strings.byte_offset()),
+                    Err(error) => return Some((Err(reason(&error)), line)),
                 }
             }
             _ => {
                 let len = token.find(|it| " \t\n,]}".contains(it)).unwrap_or(token.len());
-                (Event::Scalar(token[..len].into(), ScalarStyle::Plain, 0, None), len)
+                (scalar(token[..len].into(), true), len)
             }
         };
         rest = &token[len..];
-        Some(Ok((event, line)))
-    })))
+        Some((Ok(event), line))
+    }))))
 }
 
-fn json_error(error: &serde_json::Error, line: usize) -> String {
-    format!("line {line}: {}", error.to_string().split(" at line ").next().unwrap_or_default())
+fn reason(error: &serde_json::Error) -> String {
+    error.to_string().split(" at line ").next().unwrap_or_default().to_owned()
+}
+
+/// Names what JavaScript and the settings of editors allow, and JSON does not.
+fn common_mistake(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    let earlier_lines = text.split_inclusive('\n').take(error.line().checked_sub(1)?);
+    let at = earlier_lines.map(str::len).sum::<usize>() + error.column().checked_sub(1)?;
+    let (before, rest) = text.split_at_checked(at).filter(|_| error.is_syntax())?;
+    if rest.starts_with(['}', ']']) && before.trim_end().ends_with(',') {
+        return Some("a comma follows the last item, which JSON does not allow");
+    }
+    ["//", "/*", "#"].iter().any(|it| rest.starts_with(it)).then_some("JSON allows no comments")
 }
 
 /// A map that has not ended.
@@ -63,29 +128,37 @@ struct OpenMap<'a> {
     expects_value: bool,
 }
 
-fn checked<'a>(events: impl Iterator<Item = Item<'a>> + 'a) -> Events<'a> {
+fn checked<'a>(events: Events<'a>) -> Events<'a> {
     // `None` stands for a list.
     let mut open = Vec::<Option<OpenMap<'a>>>::new();
-    Box::new(events.map(move |item| {
-        let (event, line) = item?;
-        if matches!(event, Event::MappingEnd | Event::SequenceEnd) {
+    let mut check = move |event: Event<'a>| {
+        if let Event::End = event {
             open.pop();
         } else if let Some(Some(map)) = open.last_mut() {
             map.expects_value = !map.expects_value;
-            if let Event::Scalar(key, ..) = &event
+            if let Event::Scalar(Scalar { text: key, .. }, _) = &event
                 && map.expects_value
                 && key != "<<"
                 && !map.keys.insert(key.clone())
             {
-                return Err(super::repeated(line, key));
+                return Err(super::repeated(key));
             }
         }
-        if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
-            open.push(matches!(event, Event::MappingStart(..)).then(OpenMap::default));
+        if matches!(event, Event::Map(_) | Event::List(_)) {
+            open.push(matches!(event, Event::Map(_)).then(OpenMap::default));
         }
         if DEPTH_MAX < open.len() {
-            return Err(format!("line {line}: a value is nested more than {DEPTH_MAX} deep"));
+            return Err(format!("a value is nested more than {DEPTH_MAX} deep"));
         }
-        Ok((event, line))
-    }))
+        Ok(event)
+    };
+    Box::new(events.map(move |(event, line)| (event.and_then(&mut check), line)))
+}
+
+/// Reads all events, for their first error.
+pub(super) fn check(events: Events<'_>) -> Result<(), String> {
+    for (event, line) in events {
+        event.map_err(|why| format!("line {line}: {why}"))?;
+    }
+    Ok(())
 }

@@ -6,34 +6,39 @@ use super::Setting;
 const SPACE: [char; 3] = [' ', '\t', '\x0c'];
 
 /// The settings of the only document.
-pub(super) fn settings(text: &str) -> impl Iterator<Item = Result<Setting, String>> {
-    let filled = documents(text)
-        .map(Iterator::peekable)
-        .filter_map(|mut it| it.peek().is_some().then_some(it));
-    filled.enumerate().flat_map(|(n, all)| {
-        all.map(move |it| if n == 0 { it } else { Err(super::second_document(it?.line)) })
-    })
+pub(super) fn settings(text: &str) -> Result<Vec<Setting>, String> {
+    let mut filled = documents(text)?.into_iter().filter(|it| !it.is_empty());
+    let first = filled.next().unwrap_or_default();
+    filled.next().map_or(Ok(first), |second| Err(super::second_document(second[0].line)))
 }
 
-pub(super) fn documents(
-    text: &str,
-) -> impl Iterator<Item = impl Iterator<Item = Result<Setting, String>>> {
-    let mut next_line = 1;
-    text.split_inclusive("\n#---\n").flat_map(|it| it.split_inclusive("\n!---\n")).map(move |text| {
-        let mut lines = text.lines().map(|it| it.trim_start_matches(SPACE)).zip(next_line..);
-        next_line += text.lines().count();
-        std::iter::from_fn(move || {
-            let (mut part, line) = lines.find(|it| !it.0.is_empty() && !it.0.starts_with(['#', '!']))?;
-            let mut whole = String::new();
-            while part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1 {
-                whole += &part[..part.len() - 1];
-                part = lines.next().map_or("", |it| it.0);
-            }
-            let invalid = || format!(r"line {line}: \u needs a character in four hexadecimal digits. Write \\ for a backslash");
-            Some(setting(&(whole + part), line).ok_or_else(invalid))
-        })
-    })
+pub(super) fn documents(text: &str) -> Result<Vec<Vec<Setting>>, String> {
+    let (mut documents, mut settings) = (Vec::new(), Vec::new());
+    let (mut lines, mut previous) = (text.lines().zip(1..), "");
+    while let Some((first, line)) = lines.next() {
+        // Below a comment of its own kind, the separator is a comment too.
+        if matches!(first, "#---" | "!---") && !previous.starts_with(&first[..1]) {
+            documents.push(std::mem::take(&mut settings));
+        }
+        let mut part = first.trim_start_matches(SPACE);
+        previous = part;
+        if part.is_empty() || part.starts_with(['#', '!']) {
+            continue;
+        }
+        let mut whole = String::new();
+        while part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1 {
+            whole += &part[..part.len() - 1];
+            part = lines.next().map_or("", |it| it.0.trim_start_matches(SPACE));
+        }
+        let setting = setting(&(whole + part), line);
+        settings.push(setting.ok_or_else(|| format!("line {line}: {INVALID_ESCAPE}"))?);
+    }
+    documents.push(settings);
+    Ok(documents)
 }
+
+const INVALID_ESCAPE: &str =
+    r"\u needs a character in four hexadecimal digits. Write \\ for a backslash";
 
 fn setting(text: &str, line: usize) -> Option<Setting> {
     let mut is_escaped = false;

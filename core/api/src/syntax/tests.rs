@@ -1,6 +1,6 @@
 use proptest::proptest;
 
-use super::{check, expand};
+use super::{Lists, check, expand, expand_with};
 
 fn expanded(name: &str, content: impl AsRef<[u8]>) -> String {
     match expand(name, content.as_ref()).unwrap() {
@@ -44,6 +44,14 @@ fn settings_keep_their_spelling_in_each_encoding() {
             "export A=$HOME#1 # c\nB=\"x\\n\\\"\ny\" # c\n\nC='\\n'\nD=\n",
             "A=$HOME#1|B=x\n\"\ny|C=\\n|D=",
         ),
+        (".env", "N='it\\'s'\nP='C:\\dir\\' # c\nT=`a` # `c`\n", "N=it's|P=C:\\dir\\|T=`a`"),
+        ("a.properties", "a=1\n# c\n#---\nb=2\n", "a=1|b=2"),
+        // YAML 1.2 asks for more indentation, but Spring and `PyYAML` do not.
+        (
+            "a.yml",
+            "l: [\n  \"a\",\n  'b'\n]\nm: {\n  \"k\": \"v\"\n}\nt: \"c\nd\"\nu: \"\\ud83d\\ude00\"\n",
+            "l=[\"a\",\"b\"]|m/k=v|t=c d|u=😀",
+        ),
     ];
     for (name, text, want) in cases {
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
@@ -53,6 +61,33 @@ fn settings_keep_their_spelling_in_each_encoding() {
             assert_eq!(expanded(name, content), want);
         }
     }
+}
+
+#[test]
+fn properties_may_be_in_latin_1_unless_they_claim_another_encoding() {
+    assert_eq!(expanded("a.properties", b"# \xe9\na=\xfc\n"), "a=ü");
+    assert!(expanded("a.properties", b"\xef\xbb\xbfa=\xfc\n").contains("not valid UTF-8"));
+}
+
+#[test]
+fn the_items_of_a_list_can_have_keys_of_their_own() {
+    let text = b"hosts: [a, {name: b, ports: [1]}, [c]]\nnone: []\n";
+    let settings = expand_with("a.yml", text, Lists::Indexed).unwrap().unwrap();
+    let lines = Vec::from_iter(settings.iter().map(|it| format!("{}={}", it.path, it.value)));
+    let want = ["hosts[0]=a", "hosts[1]/name=b", "hosts[1]/ports[0]=1", "hosts[2][0]=c", "none="];
+    assert_eq!(lines, want);
+}
+
+#[test]
+fn an_unfinished_merge_is_refused_in_each_format() {
+    let text = "x=0\n<<<<<<< HEAD\na=1\n=======\nb=2\n>>>>>>> other\n";
+    let marker = "line 2: git has left a conflict marker";
+    for name in ["a.properties", ".env", "a.yml", "a.json", "a.toml", "a.hcl", "a.conf", "a"] {
+        assert!(check(name, text.as_bytes(), None).unwrap_err().contains(marker), "{name}");
+    }
+    assert!(expanded("a.properties", text).contains(marker));
+    assert!(expanded("a.properties", "a=1\n>>>>>>> other\n").contains(marker));
+    assert_eq!(check("mail.txt", b"Title\n=======\n>>>>>>> quoted\n", None), Ok(()));
 }
 
 #[test]
@@ -69,6 +104,11 @@ fn what_would_lose_a_setting_is_refused_with_its_line() {
         ("a.properties", "a=1\n#---\nb=2\n", "line 3: a second document"),
         ("a.properties", "\na=C:\\users\n", "line 2: \\u needs"),
         (".env", "A=1\nB=\"2\nC=3\n", "line 2: the quote is not closed"),
+        (".env", "A=`a #b`\n", "line 1: programs disagree about # between backticks"),
+        ("a.json", "{\"a\": 1,\n}", "line 2: a comma follows the last item"),
+        ("a.json", "{\"a\": [1, ]}", "line 1: a comma follows the last item"),
+        ("a.json", "{\n  // c\n  \"a\": 1}", "line 2: JSON allows no comments"),
+        ("a.json", "{\"a\": 1 /* c */}", "line 1: JSON allows no comments"),
     ];
     for (name, text, want) in cases {
         assert!(expanded(name, text).contains(want), "{text}: {}", expanded(name, text));
@@ -88,6 +128,9 @@ fn a_value_is_checked_by_its_name_its_previous_value_or_its_beginning() {
         ("orders", "a: [", "a:\n  b: 1\n", Some("Not YAML")),
         ("orders", "{\"a\": 1,}", "", Some("Not JSON: line 1")),
         ("a.hcl", "a = {", "", Some("Not HCL: line 1")),
+        ("a.toml", "[db]\r\npool = 10\r\n", "", None),
+        ("a.toml", "[db]\npool = 2O\n", "", Some("Not TOML: line 2")),
+        ("a.toml", "a = 1\n\na = 2\n", "", Some("Not TOML: line 3: duplicate key")),
         ("a.json", "1\0", "", Some("UTF-16")),
         ("a.properties", "a=1\n#---\na=2\na=3\n", "", Some("line 4: the key")),
         ("application.ini", "[\"section\"]\na=1", "", None),

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use saphyr_parser::{Event, ScalarStyle, Tag};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::Setting;
-use super::events::{DEPTH_MAX, Events};
+use super::events::{DEPTH_MAX, Event, Events, Properties, Scalar};
+use super::{Lists, Setting};
 
 struct Node {
     kind: Kind,
@@ -34,48 +33,50 @@ struct Reader<'a> {
     aliased: usize,
 }
 
+/// The settings that are found so far.
+struct Leaves {
+    lists: Lists,
+    settings: Vec<Setting>,
+    /// The bytes of all paths.
+    names_len: usize,
+}
+
 /// The limit for aliases, and that for the names of all leaves.
 const SIZE_MAX: usize = 16 << 20;
 
-pub(super) fn settings(events: Events<'_>) -> Result<Vec<Setting>, String> {
+pub(super) fn settings(events: Events<'_>, lists: Lists) -> Result<Vec<Setting>, String> {
     let mut documents = Reader { events, anchors: BTreeMap::new(), aliased: 0 }.nodes()?;
     documents.retain(|it| !matches!(it.kind, Kind::Null));
-    let mut settings = Vec::new();
+    let mut leaves = Leaves { lists, settings: Vec::new(), names_len: 0 };
     match &documents[..] {
         [] => {}
         [root] if matches!(root.kind, Kind::Map(_) | Kind::List(_)) => {
-            root.add_leaves(None, &mut settings, &mut 0)?;
+            leaves.add(root, None)?;
         }
         [root] => return Err(format!("line {}: expected names with values", root.line)),
         [_, second, ..] => return Err(super::second_document(second.line)),
     }
-    Ok(settings)
+    Ok(leaves.settings)
 }
 
 impl Reader<'_> {
     /// Reads to the end of the list, the map or the text.
     fn nodes(&mut self) -> Result<Vec<Rc<Node>>, String> {
         let mut nodes = Vec::new();
-        while let Some((event, line)) = self.events.next().transpose()? {
-            let failed = |why| format!("line {line}: {why}");
-            let (kind, anchor, tag) = match event {
-                Event::Nothing
-                | Event::StreamStart
-                | Event::DocumentStart(_)
-                | Event::DocumentEnd => continue,
-                Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => break,
+        while let Some((event, line)) = self.events.next() {
+            let failed = |why: &str| format!("line {line}: {why}");
+            let (kind, Properties { anchor, tag }) = match event.map_err(|it| failed(&it))? {
+                Event::End => break,
                 Event::Alias(it) => {
                     nodes.push(self.alias(it).map_err(failed)?);
                     continue;
                 }
-                Event::Scalar(text, style, anchor, tag) => {
-                    (scalar(text.into(), style, tag.as_deref()), anchor, tag)
-                }
-                Event::SequenceStart(anchor, tag) => (Kind::List(self.nodes()?), anchor, tag),
-                Event::MappingStart(anchor, tag) => (map(&self.nodes()?)?, anchor, tag),
+                Event::Scalar(it, properties) => (scalar(it, &properties), properties),
+                Event::List(properties) => (Kind::List(self.nodes()?), properties),
+                Event::Map(properties) => (map(&self.nodes()?)?, properties),
             };
             if tag.is_some_and(|it| {
-                !["bool", "float", "int", "map", "null", "seq", "str"].contains(&&*it.suffix)
+                !["bool", "float", "int", "map", "null", "seq", "str"].contains(&&*it)
             }) {
                 return Err(failed(
                     "a key cannot keep this tag. If ! begins a text, put that in quotes",
@@ -98,11 +99,10 @@ impl Reader<'_> {
     }
 }
 
-fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Kind {
+fn scalar(scalar: Scalar<'_>, properties: &Properties) -> Kind {
+    let text = scalar.text.into_owned();
     match &*text {
-        _ if style != ScalarStyle::Plain || tag.is_some_and(|it| it.suffix == "str") => {
-            Kind::Text(text)
-        }
+        _ if !scalar.is_plain || properties.tag.as_deref() == Some("str") => Kind::Text(text),
         "" | "~" | "null" | "Null" | "NULL" => Kind::Null,
         _ => Kind::Word(text),
     }
@@ -131,6 +131,38 @@ fn map(nodes: &[Rc<Node>]) -> Result<Kind, String> {
     Ok(Kind::Map(entries))
 }
 
+impl Leaves {
+    /// The root has no `path`.
+    fn add(&mut self, node: &Node, path: Option<String>) -> Result<(), String> {
+        self.names_len += path.as_ref().map_or(0, String::len);
+        if SIZE_MAX < self.names_len {
+            return Err(format!("line {}: the names take more than 16 MiB", node.line));
+        }
+        let value = match &node.kind {
+            Kind::Null => String::new(),
+            Kind::Word(text) | Kind::Text(text) => text.clone(),
+            Kind::List(_) if self.lists == Lists::Json => node.json(),
+            Kind::List(items) if items.is_empty() => String::new(),
+            Kind::List(items) => {
+                let name = path.unwrap_or_default();
+                for (n, item) in items.iter().enumerate() {
+                    self.add(item, Some(format!("{name}[{n}]")))?;
+                }
+                return Ok(());
+            }
+            Kind::Map(entries) => {
+                let folder = path.map(|it| it + "/").unwrap_or_default();
+                for (name, value) in entries {
+                    self.add(value, Some(format!("{folder}{name}")))?;
+                }
+                return Ok(());
+            }
+        };
+        self.settings.push(Setting { path: path.unwrap_or_default(), value, line: node.line });
+        Ok(())
+    }
+}
+
 impl Node {
     fn new(kind: Kind, line: usize) -> Self {
         let add =
@@ -144,32 +176,6 @@ impl Node {
             }
         };
         Self { kind, line, size: size + size_of::<Self>(), depth: depth + 1 }
-    }
-
-    /// The root has no `path`. `names_len` counts the bytes of all paths.
-    fn add_leaves(
-        &self,
-        path: Option<String>,
-        out: &mut Vec<Setting>,
-        names_len: &mut usize,
-    ) -> Result<(), String> {
-        *names_len += path.as_ref().map_or(0, String::len);
-        if SIZE_MAX < *names_len {
-            return Err(format!("line {}: the names take more than 16 MiB", self.line));
-        }
-        let value = match &self.kind {
-            Kind::Null => String::new(),
-            Kind::Word(text) | Kind::Text(text) => text.clone(),
-            Kind::List(_) => self.json(),
-            Kind::Map(entries) => {
-                let folder = path.map(|it| it + "/").unwrap_or_default();
-                return entries.iter().try_for_each(|(name, it)| {
-                    it.add_leaves(Some(format!("{folder}{name}")), out, names_len)
-                });
-            }
-        };
-        out.push(Setting { path: path.unwrap_or_default(), value, line: self.line });
-        Ok(())
     }
 
     fn json(&self) -> String {

@@ -72,6 +72,15 @@ pub(crate) fn kill_switch(flag: Flag<'_>) -> Option<KillSwitch> {
     flag.values.values().all(Value::is_boolean).then_some(switch)
 }
 
+/// Whether the flag is as "Turn off" or "Disable" leave it.
+pub(crate) fn is_off(flag: Flag<'_>) -> bool {
+    match flag {
+        Flag::Constant(value) => *value == false,
+        Flag::Variants(it) if !it.is_enabled => true,
+        Flag::Variants(_) => kill_switch(flag).is_some_and(|it| it != KillSwitch::TurnOff),
+    }
+}
+
 /// Whether the rule is `{"if": [true, "off", RULE]}`. That keeps `RULE` for later, in a form that flagd reads too.
 fn is_suspended(flag: Variants<'_>) -> bool {
     let arguments = flag.targeting.and_then(|it| it["if"].as_array()).map(Vec::as_slice);

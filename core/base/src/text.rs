@@ -53,6 +53,11 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
+/// Whether a character is a control character, or changes the direction of the text after it.
+pub fn is_control_or_bidi(it: char) -> bool {
+    it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Whether a DNS question can have the name of this service. What precedes a dot would be a tag.
 pub fn is_dns_label(name: &str) -> bool {
     name.len() <= 63 && name.bytes().all(|it| it.is_ascii_graphic() && !matches!(it, b'.' | b'\\'))

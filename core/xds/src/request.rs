@@ -128,7 +128,8 @@ impl Request {
 
 /// A text of a client as the log and the status show it: short, and on one line.
 pub(crate) fn shortened(text: &str) -> String {
-    text.trim().chars().take(512).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    let shown = |it| if tribune_base::text::is_control_or_bidi(it) { ' ' } else { it };
+    text.trim().chars().take(512).map(shown).collect()
 }
 
 /// Where a client is, for people. Those of a Unix socket have no port.

@@ -233,7 +233,9 @@ impl Visit for Fields {
 
 fn is_plain(value: &str) -> bool {
     !value.is_empty()
-        && value.chars().all(|it| !it.is_whitespace() && !it.is_control() && it != '"')
+        && value.chars().all(|it| {
+            !it.is_whitespace() && !tribune_base::text::is_control_or_bidi(it) && it != '"'
+        })
 }
 
 /// Returns the module that a line names: `agent.http.serve` for the target `tribune_io::edge::http::serve`.

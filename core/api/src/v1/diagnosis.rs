@@ -186,7 +186,8 @@ impl Severity {
     pub fn finding(self, kind: &str, subject: &str, problem: String, advice: &str) -> Finding {
         let (kind, subject, advice) = (kind.to_owned(), subject.to_owned(), advice.to_owned());
         // Names come from other agents, and must not control a terminal or forge lines of the log.
-        let [problem, advice] = [problem, advice].map(|it| it.replace(char::is_control, " "));
+        let [problem, advice] =
+            [problem, advice].map(|it| it.replace(tribune_base::text::is_control_or_bidi, " "));
         Finding { severity: self, kind, subject, problem, advice }
     }
 }

@@ -14,7 +14,7 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use tribune_fuzz::fuzz_target;
 
-#[allow(dead_code)] // The server uses more of it.
+#[allow(dead_code, unused_imports)] // The server uses more of it.
 #[path = "../../io/src/http_server/escape/mod.rs"]
 mod escape;
 

@@ -19,7 +19,7 @@ use tribune_api::error::Error;
 use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_base::time::Duration;
 
-use super::escape::Http2Escaper;
+use super::escape::{Http2Escaper, TABLE_LEN};
 use super::socket::{Socket, Stall};
 use super::{Body, Closing, Connection, head_len, refusal};
 use crate::admission::{MemoryBudget, Reservation};
@@ -41,8 +41,8 @@ pub(super) async fn serve(
             // A program may cancel all its blocking queries at once.
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_header_list_size(settings.head_len_max as u32)
-            // Both sides would disagree about the size of an escaped target in that table.
-            .header_table_size(0)
+            // The escaper changes this to zero for the client.
+            .header_table_size(TABLE_LEN)
             // Bodies that wait for memory cannot use up the window of the other streams.
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW * STREAMS_MAX)

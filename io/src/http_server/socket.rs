@@ -39,6 +39,8 @@ pub(super) struct Socket<'a, E> {
     grace: Option<Pin<Box<Sleep>>>,
     /// After the end of the input: how often hyper has asked for more since it last wrote.
     idle_polls: Option<u8>,
+    /// How many bytes are written, until those in [`Escaper::ZEROED`] are.
+    written: usize,
 }
 
 /// The response in progress on a connection.
@@ -102,6 +104,7 @@ impl<'a, E: Escaper> Socket<'a, E> {
             read_at: Instant::now(),
             grace: None,
             idle_polls: None,
+            written: 0,
         }
     }
 
@@ -139,6 +142,23 @@ impl<'a, E: Escaper> Socket<'a, E> {
         let begin = || Box::pin(sleep_until(self.read_at + GRACE));
         !self.pending.may_wait.load(Relaxed)
             || self.grace.get_or_insert_with(begin).as_mut().poll(cx).is_pending()
+    }
+
+    /// Writes bytes that come before the end of [`Escaper::ZEROED`].
+    fn poll_write_first(
+        &mut self,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut bytes = bufs.iter().find(|it| !it.is_empty()).map_or(Vec::new(), |it| it.to_vec());
+        for (at, byte) in (self.written..E::ZEROED.end).zip(&mut bytes) {
+            if E::ZEROED.contains(&at) {
+                *byte = 0;
+            }
+        }
+        let len = ready!(self.stream.as_mut().poll_write(cx, &bytes))?;
+        self.written += len;
+        Poll::Ready(Ok(len))
     }
 
     fn on_write<T>(
@@ -209,6 +229,10 @@ impl<E: Escaper> AsyncWrite for Socket<'_, E> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.written < E::ZEROED.end {
+            let result = self.poll_write_first(cx, bufs);
+            return self.on_write(cx, result);
+        }
         let stream = self.stream.as_mut();
         let result = match bufs {
             [head, body] if head.len() + body.len() <= COPIED_LEN_MAX => {

@@ -1,5 +1,7 @@
 //! What `curl` gets over HTTPS from the client agent of a secure datacenter.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use tribune_tests::agent::{Agent, eventually};
@@ -89,4 +91,41 @@ fn both_protocols_take_raw_targets_and_backups_and_compress_long_answers() {
             assert_eq!((head, reason.is_empty()), (format!("{version} {status}"), false));
         }
     }
+}
+
+/// Like Go before 1.20, this client keeps each target in a table of 4,096 bytes, although it is told to use none.
+#[test]
+fn raw_targets_do_not_push_entries_out_of_the_table_of_a_client() {
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    let agent = Agent::dev();
+    let mut stream = TcpStream::connect(agent.http).unwrap();
+    let mut writer = stream.try_clone().unwrap();
+    writer.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let mut send = |kind: u8, flags: u8, id: u8, payload: &[u8]| {
+        let header = [0, 0, payload.len() as u8, kind, flags, 0, 0, 0, id];
+        writer.write_all(&[&header, payload].concat()).unwrap();
+    };
+    let mut receive = |kind: u8| loop {
+        let mut header = [0; 9];
+        stream.read_exact(&mut header).expect("the connection stays open");
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([header[1], header[2]]))];
+        stream.read_exact(&mut payload).unwrap();
+        if header[3] == kind {
+            return payload;
+        }
+    };
+    send(SETTINGS, 0, 0, &[]);
+    assert_eq!(receive(SETTINGS)[..6], [0, 1, 0, 0, 0, 0], "the size of the table is zero");
+    send(SETTINGS, 1, 0, &[]);
+
+    // `GET`, `http`, and a new entry for `:path`. With its overhead, an entry takes 128 bytes, so 32 fill the table.
+    for n in 0..32 {
+        let target = format!("/v1/status/leader?{n:02}{}", "\"".repeat(71));
+        send(HEADERS, 5, 2 * n + 1, &[&[0x82, 0x86, 0x44, 91], target.as_bytes()].concat());
+        assert_eq!(receive(HEADERS)[0], 0x88, "the status is 200");
+    }
+    let oldest = 61 + 32;
+    send(HEADERS, 5, 65, &[0x82, 0x86, 0x80 | oldest]);
+    assert_eq!(receive(HEADERS)[0], 0x88, "the status is 200");
 }

@@ -7,14 +7,18 @@ mod http1;
 mod http2;
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use percent_encoding::percent_encode_byte;
 
 pub(super) use self::http1::Http1Escaper;
-pub(super) use self::http2::Http2Escaper;
+pub(super) use self::http2::{Http2Escaper, TABLE_LEN};
 
 /// The position in the requests of a connection.
 pub(super) trait Escaper: Default + Unpin {
+    /// The positions in hyper's output at which the client gets zeros instead.
+    const ZEROED: Range<usize> = 0..0;
+
     /// Takes the next bytes of the client, and returns those for hyper. They are borrowed if they are the same.
     fn escape<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]>;
 

@@ -17,6 +17,7 @@ pub mod files;
 pub mod http2;
 pub mod network;
 pub mod ports;
+pub mod proxy;
 pub mod secure;
 pub mod templates;
 pub mod web;

@@ -47,7 +47,7 @@ impl HttpAdmission {
     /// Another page has sent the form, or the browser does not name the page.
     pub fn admit_form(&self, request: &Request<'_>, sender: &Sender<'_>) -> Result<(), Error> {
         let is_form = request.method == Method::Post && request.path.starts_with("/ui/");
-        if is_form && !sender.is_own_page() { Err(Error::OtherSite) } else { Ok(()) }
+        if is_form && !sender.may_send(request) { Err(Error::OtherSite) } else { Ok(()) }
     }
 
     /// Translates a path below that of the web interface to `/ui/…`, which is the same on all agents. Other

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use tokio::time::timeout;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 use tribune_base::duration;
 
 use crate::events::Events;
@@ -74,21 +75,42 @@ impl BlockingQuery {
     }
 }
 
-/// Reads a stream below `/v1/changes/`. A new connection continues after the last event.
+/// Reads a stream below `/v1/changes/`. A new connection continues after the last event. Behind a proxy that buffers the
+/// stream, it uses blocking queries instead.
 #[derive(Debug)]
 pub struct ChangeStream {
     /// Has the parameters of the request.
     api: ApiClient,
     path: String,
-    body: Option<Stream>,
+    transport: Transport,
     events: Events,
+    /// Whether it has turned to blocking queries, and its caller has not yet asked about that.
+    has_fallen_back: bool,
     pub retry: Retry,
 }
 
+#[derive(Debug)]
+enum Transport {
+    Closed,
+    Stream(Stream),
+    /// Blocking queries, with the index of the last answer. `None`: the last one has failed.
+    Queries(Option<u64>),
+}
+
 impl ChangeStream {
+    /// What a caller logs when [`take_fallback`](Self::take_fallback) is true.
+    pub const FALLBACK: &str = "a proxy holds back the stream of changes, so blocking queries are used \
+                                instead. Turn off its buffering of responses";
+
     pub fn new(api: &ApiClient, path: &str, query: &[(&'static str, &str)]) -> Self {
-        let (api, path) = (api.with_parameters(query), path.to_owned());
-        Self { api, path, body: None, events: Events::default(), retry: Retry::default() }
+        Self {
+            api: api.with_parameters(query),
+            path: path.to_owned(),
+            transport: Transport::Closed,
+            events: Events::default(),
+            has_fallen_back: false,
+            retry: Retry::default(),
+        }
     }
 
     /// Returns the data of the next events, with one line for each. There may be none.
@@ -97,7 +119,10 @@ impl ChangeStream {
         let result = timeout(SILENCE_MAX, self.read()).await;
         let result = result.unwrap_or_else(|_| Err(self.api.interrupted(&self.path, SILENT)));
         if result.is_err() {
-            self.body = None;
+            self.transport = match self.transport {
+                Transport::Closed | Transport::Stream(_) => Transport::Closed,
+                Transport::Queries(_) => Transport::Queries(None),
+            };
             self.events.discard_incomplete();
             self.retry.fail(&self.api);
         }
@@ -109,27 +134,93 @@ impl ChangeStream {
         std::mem::take(&mut self.events.is_filtered)
     }
 
+    /// Whether it has turned to blocking queries since the last call.
+    pub fn take_fallback(&mut self) -> bool {
+        std::mem::take(&mut self.has_fallen_back)
+    }
+
     /// Makes the next connection begin at its own time, for a caller that reads the rows again.
     pub fn skip_missed(&mut self) {
         self.events.id = None;
     }
 
     async fn read(&mut self) -> Result<Vec<u8>, RequestError> {
-        let Self { api, path, body, events, .. } = self;
-        let body = match body {
-            Some(body) => body,
-            None => {
-                let query: Vec<_> =
-                    events.id.iter().flat_map(|it| [("stream", ""), ("index", it)]).collect();
-                body.insert(api.stream(&Method::GET, path, &query, Bytes::new()).await?)
+        let piece = match &mut self.transport {
+            Transport::Stream(body) => next_piece(body, &self.api, &self.path).await?,
+            Transport::Queries(index) => {
+                let index = index.or_else(|| self.events.id.as_ref()?.parse().ok());
+                return self.query(index.unwrap_or(0)).await;
             }
+            Transport::Closed => tokio::select! {
+                biased;
+                opened = self.open() => {
+                    let (body, piece) = opened?;
+                    self.transport = Transport::Stream(body);
+                    piece
+                }
+                now = self.detect_buffering() => {
+                    self.transport = Transport::Queries(Some(now).filter(|_| self.events.id.is_none()));
+                    self.events.id.get_or_insert_with(|| now.to_string());
+                    self.has_fallen_back = true;
+                    return Ok(Vec::new());
+                }
+            },
         };
-        let piece = body.next().await.map_err(|it| api.interrupted(path, &it))?;
-        let (piece, mut lines) =
-            (piece.ok_or_else(|| api.interrupted(path, "the stream has ended"))?, Vec::new());
-        events.read(&piece, &mut lines).expect("a vector takes all bytes");
+        let mut lines = Vec::new();
+        self.events.read(&piece, &mut lines).expect("a vector takes all bytes");
         Ok(lines)
     }
+
+    /// Returns the stream with its first piece, which an agent sends at once.
+    async fn open(&self) -> Result<(Stream, Bytes), RequestError> {
+        let query: Vec<_> =
+            self.events.id.iter().flat_map(|it| [("stream", ""), ("index", it)]).collect();
+        let mut body = self.api.stream(&Method::GET, &self.path, &query, Bytes::new()).await?;
+        let piece = next_piece(&mut body, &self.api, &self.path).await?;
+        Ok((body, piece))
+    }
+
+    /// Returns the current index, if a query has got its answer well before the first piece of the stream. While the
+    /// cluster is slow or has no leader, both wait.
+    async fn detect_buffering(&self) -> u64 {
+        loop {
+            sleep(PROBE_AFTER).await;
+            if let Ok(Reply { status: 200, index: Some(now), .. }) = self.changes_after(0).await {
+                sleep(PROBE_LEAD).await;
+                return now;
+            }
+        }
+    }
+
+    /// Returns the changes after `index`, in the lines that a stream would have had.
+    async fn query(&mut self, index: u64) -> Result<Vec<u8>, RequestError> {
+        let mut reply = self.changes_after(index).await?;
+        let mut gap = None;
+        if reply.status == 410 {
+            gap = Some(String::from_utf8_lossy(&reply.body).trim().to_owned());
+            reply = self.changes_after(0).await?;
+        }
+        let (now, is_filtered) = (reply.index, reply.is_filtered);
+        let changes: Vec<Value> = reply.json()?;
+        let now = now.ok_or_else(|| self.api.interrupted(&self.path, "the answer has no index"))?;
+        let events = changes.chunk_by(|a, b| a["Index"] == b["Index"]).map(|it| json!(it));
+        let gap = gap.map(|error| json!({ "Index": now, "Error": error }));
+        self.transport = Transport::Queries(Some(now));
+        self.events.id = Some(now.to_string());
+        self.events.is_filtered |= is_filtered;
+        Ok(gap.into_iter().chain(events).map(|it| format!("{it}\n")).collect::<String>().into())
+    }
+
+    /// With the index zero, the answer is empty and does not wait.
+    async fn changes_after(&self, index: u64) -> Result<Reply, RequestError> {
+        let query = [("index", &*index.to_string()), ("wait", "10s")];
+        self.api.request(&Method::GET, &self.path, &query, Bytes::new()).await
+    }
+}
+
+async fn next_piece(body: &mut Stream, api: &ApiClient, path: &str) -> Result<Bytes, RequestError> {
+    let piece = body.next().await.map_err(|it| api.interrupted(path, &it))?;
+    piece.ok_or_else(|| api.interrupted(path, "the stream has ended"))
 }
 
 impl ApiClient {
@@ -152,3 +243,9 @@ const WAIT: Duration = Duration::from_mins(1);
 /// A stream has an event at least every ten seconds, and a query takes at most that long besides its wait.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const SILENT: &str = "the connection is silent";
+
+/// How long a new stream may be silent before a query checks whether the agent answers.
+const PROBE_AFTER: Duration = Duration::from_millis(500);
+
+/// How much later than that answer the stream may begin.
+const PROBE_LEAD: Duration = Duration::from_secs(2);

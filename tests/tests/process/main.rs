@@ -51,6 +51,7 @@ mod quota;
 mod released;
 mod reload;
 mod replication;
+mod reverse_proxy;
 mod scripts;
 mod secure;
 mod sequences;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::HttpAdmission;
-use crate::v1::flags;
+use crate::v1::{flags, ui};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
 
@@ -48,7 +48,10 @@ impl HttpAdmission {
         // A page that embeds an answer cannot read it, but learns from its status whether a key exists.
         let is_embedded =
             sender.destination.is_some_and(|it| it != "document") && sender.site != Some("none");
-        if (request.changes() || is_embedded) && names_page && !sender.is_own_page() && !is_invited
+        if (request.changes() || is_embedded)
+            && names_page
+            && !sender.may_send(request)
+            && !is_invited
         {
             return Err(Error::OtherSite);
         }
@@ -88,9 +91,13 @@ impl HttpAdmission {
 }
 
 impl Sender<'_> {
-    pub(super) fn is_own_page(&self) -> bool {
+    /// Whether a page of this agent has sent the request, or it cannot do harm.
+    pub(super) fn may_send(&self, request: &Request<'_>) -> bool {
         match self.site {
             Some(site) => site == "same-origin",
+            // A sign-out must also work behind a proxy that replaces `Host`. It needs the cookie, which browsers keep from
+            // the forms of other sites.
+            None if request.path == ui::SIGN_OUT => true,
             None => self.origin.and_then(|it| it.split_once("://")).map(|it| it.1) == self.host,
         }
     }

@@ -76,7 +76,9 @@ pub enum Error {
     NoAcl,
 
     /// A page of another site has requested a change. Nothing changed.
-    #[error("Pages of other sites may not make changes")]
+    #[error(
+        "Pages of other sites may not make changes. A reverse proxy must pass on the header Host, with its port"
+    )]
     OtherSite,
 
     /// The agent's configuration does not enable the web interface.

@@ -159,12 +159,15 @@ async fn respond(
     let (parameters, sender) = (head.parameters(&query), head.sender());
     let body = if let Payload::Read(it) = &payload { it.clone() } else { Bytes::new() };
     let token = ui::token(&path, head, &body, api).or(token);
+    // An uptime check gets the head of a page. As in Consul, the API refuses that method.
+    let is_page_check = head.method == Method::Head && path.starts_with("/ui/");
+    let method = if is_page_check { Method::Get } else { head.method };
     let mut request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| head.token().map(Secret)),
         remote: Some(from.ip()),
         forwarded_for: head.forwarded_for(),
         wants_text: head.wants_text(),
-        ..Request::new(head.method, &path, &parameters, body)
+        ..Request::new(method, &path, &parameters, body)
     };
     // Other endpoints ignore this header, because it may be meant for a proxy.
     if request.token.is_none() && request.is_for_flags() {

@@ -21,6 +21,10 @@ pub(super) fn of(
 ) -> http::Response<Body> {
     let mut headers = Headers(headers);
     headers.describe(&response);
+    // nginx holds a piece back until its buffer is full. That suits a long list, but not changes, the log or metrics.
+    if response.content == Content::Events || rest.is_some() && response.meta.is_none() {
+        headers.add(ACCEL_BUFFERING, "no");
+    }
     api.headers.iter().for_each(|(name, value)| headers.set(name, value));
     let settings = &api.agent.view().context.acl;
     if settings.is_on() {
@@ -121,6 +125,7 @@ const PAGE_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'sel
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
 
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
 const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");

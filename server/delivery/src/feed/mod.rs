@@ -6,7 +6,7 @@
 mod plan;
 pub(crate) mod read;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,6 +48,7 @@ pub(crate) struct Feed {
 struct Shared {
     plan: RefCell<Plan>,
     has_news: Notify,
+    has_logged_fallback: Cell<bool>,
 }
 
 /// A task that ends when the value is dropped.
@@ -279,6 +280,9 @@ async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Bac
             shared.change(|it| it.on_gap(&stream));
         }
         let result = changes.next().await;
+        if changes.take_fallback() && !shared.has_logged_fallback.replace(true) {
+            Level::Warn.log(ChangeStream::FALLBACK);
+        }
         // After a failure, the read finds out why, and stands in for a stream that cannot begin.
         if !std::mem::replace(&mut is_connected, result.is_ok()) || result.is_err() {
             shared.change(|it| it.on_gap(&stream));

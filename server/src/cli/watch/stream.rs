@@ -29,6 +29,10 @@ impl Watch {
                     log::now()
                 ));
             }
+            if stream.take_fallback() {
+                let warning = ChangeStream::FALLBACK;
+                terminal.note(format!("{} [WARN] watch.stream: {warning}", log::now()));
+            }
             match block_on(&client.runtime, stream.next()) {
                 Ok(lines) if terminal.out.write_all(&lines).is_err() => return Ok(()),
                 Ok(_) => _ = readiness.get_or_insert_with(tribune_client::systemd::ready),

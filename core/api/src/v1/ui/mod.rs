@@ -52,6 +52,7 @@ pub use self::form::Form;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
 use self::question::Subject;
+pub(crate) use self::session::SIGN_OUT;
 pub use self::session::Session;
 pub(crate) use self::sign_on::SIGN_ON;
 pub use self::sign_on::SignOn;

@@ -84,7 +84,12 @@ impl<'a> Session<'a> {
                 return self.page(request, checked.status, Some(reword(&text)));
             }
             None if request.method == Method::Post && request.path == SIGN_OUT => {
-                (EXPIRED.to_owned(), if next.is_empty() { "sign-in" } else { &next })
+                let next = if next.is_empty() { "sign-in" } else { &next };
+                // A form of another site comes without the cookie, and must not remove it.
+                if self.cookie.get("token").is_none() {
+                    return go_on(next);
+                }
+                (EXPIRED.to_owned(), next)
             }
             None => return self.page(request, 200, None),
         };
@@ -178,7 +183,7 @@ pub(super) fn reword(error: &str) -> &str {
 }
 
 const SIGN_IN: &str = "/ui/sign-in";
-pub(super) const SIGN_OUT: &str = "/ui/sign-out";
+pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
 
 pub(super) const TOKEN_COOKIE: &str = "tribune";
 pub(super) const PENDING_COOKIE: &str = "tribune.oidc";

@@ -29,6 +29,7 @@ mod corpus {
     mod query_template;
     mod raft_message;
     mod rpc_frame;
+    mod sign_on;
     mod snapshot_restore;
     mod tls_first_bytes;
     mod txn;

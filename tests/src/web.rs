@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use crate::ports::Ports;
 
@@ -14,6 +15,8 @@ use crate::ports::Ports;
 pub struct Web {
     /// The listen address, which stays the same after a restart.
     pub addr: SocketAddr,
+    /// How long each response takes, from the next start on.
+    pub delay: Duration,
     response: Arc<Mutex<String>>,
     running: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
     _ports: Ports,
@@ -25,7 +28,13 @@ impl Web {
         // An outgoing connection could take an ephemeral port while the server is stopped.
         let ports = Ports::reserve();
         let addr = ([127, 0, 0, 1], ports.list()[0]).into();
-        let mut web = Self { addr, response: Arc::default(), running: None, _ports: ports };
+        let mut web = Self {
+            addr,
+            delay: Duration::ZERO,
+            response: Arc::default(),
+            running: None,
+            _ports: ports,
+        };
         web.answer("200 OK", "ok");
         web.restart();
         web
@@ -42,6 +51,7 @@ impl Web {
         let listener = TcpListener::bind(self.addr).expect("the port is unused");
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, response) = (Arc::clone(&stop), Arc::clone(&self.response));
+        let delay = self.delay;
         let thread = thread::spawn(move || {
             for stream in listener.incoming() {
                 if stopped.load(Ordering::SeqCst) {
@@ -49,6 +59,7 @@ impl Web {
                 }
                 let Ok(mut stream) = stream else { continue };
                 let _ = stream.read(&mut [0; 4_096]);
+                thread::sleep(delay);
                 let response = response.lock().expect("the test has not panicked").clone();
                 let _ = stream.write_all(response.as_bytes());
             }

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tribune_base::json::base64_url;
@@ -11,6 +12,7 @@ use tribune_tests::agent::{Agent, Response, eventually, parse};
 use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::ports::Ports;
+use tribune_tests::proxy::ReverseProxy;
 use tribune_tests::secure::Founder;
 use tribune_tests::web::Web;
 
@@ -53,6 +55,10 @@ impl Provider {
 
     /// Prepares the ID token for the login at `url`. The groups are only in the user's information.
     fn issue(&self, url: &str, changes: &Value) {
+        self.web.answer("200 OK", &self.document(url, changes).to_string());
+    }
+
+    fn document(&self, url: &str, changes: &Value) -> Value {
         let own = format!("http://{}", self.web.addr);
         let claims = json!({ "iss": own, "sub": "u7", "aud": "tribune", "email": USER, "iat": 1, "exp": 9e9, "nonce": parameter(url, "nonce") });
         let parts = [json!({ "alg": "EdDSA" }), changed(claims, changes)];
@@ -61,12 +67,11 @@ impl Provider {
         let signature =
             base64_url(&self.pki.openssl("pkeyutl -sign -rawin -inkey key -in message"));
         let key = base64_url(&self.pki.openssl("pkey -in key -pubout -outform DER")[12..]);
-        let document = json!({
+        json!({
             "issuer": own, "jwks_uri": own, "token_endpoint": own, "userinfo_endpoint": own,
             "authorization_endpoint": format!("{own}/?tenant=1"), "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": key }],
             "id_token": format!("{message}.{signature}"), "access_token": "a", "sub": "u7", "groups": ["shop"],
-        });
-        self.web.answer("200 OK", &document.to_string());
+        })
     }
 
     /// Logs in, writes `shop/size`, and logs out.
@@ -172,6 +177,9 @@ fn each_wrong_part_of_a_login_is_named_and_gives_no_token() {
     assert_refused(&post(agent, "login", &json!({ "BearerToken": "a.b.c" })), 400, "-type=oidc");
     provider.web.answer("400 Bad Request", r#"{ "error": "invalid_grant" }"#);
     assert_refused(&finish(agent, &url, &same), 403, "it is used");
+    let described = r#"{ "error": "invalid_grant", "error_description": "AADSTS50076" }"#;
+    provider.web.answer("400 Bad Request", described);
+    assert_refused(&finish(agent, &url, &same), 403, "AADSTS50076");
     assert_eq!(tokens(agent), json!([]));
 
     let mut method = provider.method(REDIRECT);
@@ -189,6 +197,46 @@ fn each_wrong_part_of_a_login_is_named_and_gives_no_token() {
         method["Config"]["OIDCDiscoveryURL"] = url.into();
         assert_refused(&update(&method), 400, text);
     }
+}
+
+#[test]
+#[ignore = "needs openssl: use .ci/run processes"]
+fn logins_work_with_the_habits_of_common_providers() {
+    let (all, mut provider) = start(REDIRECT);
+    let (agent, same) = (&all.client, json!({}));
+    let log_in = |provider: &Provider, claims: Value, answer: Value| {
+        let url = begin(agent);
+        let document = changed(provider.document(&url, &claims), &answer);
+        provider.web.answer("200 OK", &document.to_string());
+        finish(agent, &url, &same)
+    };
+    let name = |response: Response| response.json()["Description"].clone();
+    let groups = Vec::from_iter((0..2_000).map(|n| format!("{n:048}")).chain(["shop".into()]));
+    assert_eq!(name(log_in(&provider, json!({ "groups": groups }), json!({}))), USER);
+    let whole = json!({ "groups": ["shop"], "roles": [] });
+    assert_eq!(name(log_in(&provider, whole, json!({ "email_verified": false }))), "u7");
+    assert_eq!(name(log_in(&provider, json!({ "email": "a\u{202e}b" }), json!({}))), "ab");
+
+    // Without an access token, UserInfo cannot be asked.
+    let fails = json!({ "access_token": null });
+    let rule = json!({ "AuthMethod": "sso", "Selector": "guest not in list.roles", "BindType": "service", "BindName": "a" });
+    assert_eq!(agent.put("/v1/acl/binding-rule", rule.to_string()).status, 200);
+    let token = log_in(&provider, json!({ "groups": ["shop"] }), fails.clone()).json();
+    assert_eq!([&token["Description"], &token["Policies"][0]["Name"]], ["u7", "shop"]);
+    assert!(token["ServiceIdentities"].is_null(), "{token}");
+    assert_refused(&log_in(&provider, json!({}), fails), 403, "UserInfo has failed");
+
+    let mut method = provider.method(REDIRECT);
+    method["Config"]["OIDCACRValues"] = json!(["mfa", "key"]);
+    assert_eq!(agent.put("/v1/acl/auth-method/sso", method.to_string()).status, 200);
+    for acr in [json!("0"), json!(null)] {
+        assert_refused(&log_in(&provider, json!({ "acr": acr }), json!({})), 403, "(acr)");
+    }
+    provider.web.stop();
+    provider.web.delay = Duration::from_secs(6);
+    provider.web.restart();
+    let claims = json!({ "acr": "key", "email_verified": true, "groups": ["shop"], "roles": [] });
+    assert_eq!(name(log_in(&provider, claims, json!({}))), USER);
 }
 
 #[test]
@@ -250,7 +298,8 @@ fn the_history_a_backup_and_the_audit_log_name_a_user_who_has_logged_out() {
 fn the_command_waits_for_its_own_login_which_outlives_the_server_that_began_it() {
     let ports = Ports::reserve();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports.list()[0]));
-    let (mut all, provider) = start(&format!("http://{address}/oidc/callback"));
+    // The port of a loopback address may differ.
+    let (mut all, provider) = start("http://127.0.0.1:1/oidc/callback");
     let sink = all.client.dir().join("sink");
     let mut command = all.client.command(&[
         "login",
@@ -260,7 +309,18 @@ fn the_command_waits_for_its_own_login_which_outlives_the_server_that_began_it()
         "-token-sink-file",
     ]);
     command.arg(&sink).arg(format!("-oidc-callback-listen-addr={address}"));
-    let mut login = command.env("BROWSER", "false").stderr(Stdio::piped()).spawn().unwrap();
+    command.env("BROWSER", "false").stderr(Stdio::piped());
+
+    let mut mixed_up = command.spawn().unwrap();
+    let mut lines = BufReader::new(mixed_up.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let url = lines.find(|it| it.contains("tenant=1&")).unwrap();
+    provider.issue(&url, &json!({}));
+    let back = format!("/oidc/callback?code=c&iss=https://b&state={}", parameter(&url, "state"));
+    Agent::call_at(address, "GET", &back, b"").unwrap();
+    assert!(lines.any(|it| it.contains("another provider has answered")));
+    assert_eq!((mixed_up.wait().unwrap().code(), tokens(&all.client)), (Some(1), json!([])));
+
+    let mut login = command.spawn().unwrap();
     let mut lines = BufReader::new(login.stderr.take().unwrap()).lines().map(Result::unwrap);
     let url = lines.find(|it| it.contains("tenant=1&")).unwrap();
     provider.issue(&url, &json!({}));
@@ -316,6 +376,50 @@ fn behind_a_proxy_only_the_browser_that_began_a_sign_in_finishes_it() {
         let out =
             browse("sign-out", &["-XPOST", "-HSec-Fetch-Site: same-origin", "-b", &cookie(&done)]);
         assert_eq!((out.status, tokens(&all.client)), (303, json!([])));
+    }
+}
+
+#[test]
+#[ignore = "needs openssl, curl, nginx and haproxy: use .ci/run processes"]
+fn behind_proxies_with_default_settings_a_person_signs_in_at_one_provider_and_signs_out() {
+    let (all, provider) = start(REDIRECT);
+    let promise = json!({ "authorization_response_iss_parameter_supported": true });
+    provider
+        .web
+        .answer("200 OK", &changed(provider.document("", &json!({})), &promise).to_string());
+    let (http, jar) = (all.client.http, all.client.dir().join("cookies"));
+    // `haproxy` passes the name on, and the agent takes no unknown name from a browser on its own machine.
+    let proxies = [
+        (ReverseProxy::nginx(http, ""), "http://tribune.test/ui"),
+        (ReverseProxy::haproxy(http), "http://localhost/ui"),
+    ];
+    for (proxy, root) in proxies {
+        let method = provider.method(&format!("{root}/oidc/callback"));
+        assert_eq!(all.client.put("/v1/acl/auth-method/sso", method.to_string()).status, 200);
+        // To such an address, a browser sends `Origin`, but no `Sec-Fetch-Site`.
+        let browse = |page: &str, options: &[&str]| {
+            let mut curl = clean_command("curl");
+            curl.args(["-siA", "Gecko", "--connect-to", &format!("::{}", proxy.addr)]);
+            curl.arg("-b").arg(&jar).arg("-c").arg(&jar).args(["-e", &format!("{root}/sign-in")]);
+            parse(&curl.args(options).arg(format!("{root}/{page}")).output().unwrap().stdout)
+                .unwrap()
+        };
+        let begun = browse("sign-on?method=sso", &[]);
+        let url = begun.header("location").unwrap();
+        provider.issue(url, &json!({}));
+        let back = |iss: &str| {
+            browse(&format!("sign-on?code=c&state={}{iss}", parameter(url, "state")), &[])
+        };
+        assert_refused(&back("&iss=https://other"), 400, "another provider");
+        assert_refused(&back(""), 400, "has not named itself");
+        assert_eq!(back(&format!("&iss=http://{}", provider.web.addr)).status, 303);
+        assert_eq!(tokens(&all.client)[0]["Description"], USER);
+        let origin = format!("-HOrigin: {}", root.trim_end_matches("/ui"));
+        assert_refused(&browse("dc1/kv/a", &["-XPOST", "-HOrigin: http://b"]), 403, "header Host");
+        assert_eq!(
+            (browse("sign-out", &["-XPOST", &origin]).status, tokens(&all.client)),
+            (303, json!([]))
+        );
     }
 }
 

@@ -12,20 +12,26 @@ use crate::tls::Connector;
 pub(super) struct IssuerRequest {
     request: Request,
     connector: Connector,
+    time_max: Duration,
 }
 
 impl IssuerRequest {
     pub(super) fn direct(site: &Site) -> Self {
         let (method, url) = ("GET".to_owned(), site.url.clone());
         let request = Request { method, url, body_max: DOCUMENT_LEN_MAX, ..Request::default() };
-        Self { request, connector: Connector::trusting(&site.authorities) }
+        Self { request, connector: Connector::trusting(&site.authorities), time_max: FETCH_MAX }
             .header("Accept", "application/json, */*")
     }
 
     /// Uses the proxy in the environment, if there is one.
     pub(super) fn proxied(site: &Site) -> Self {
-        let Self { request, connector } = Self::direct(site);
-        Self { request, connector: connector.with_proxy() }
+        let direct = Self::direct(site);
+        Self { connector: direct.connector.with_proxy(), ..direct }
+    }
+
+    /// For a request about one user, for which a provider may have to ask its directory.
+    pub(super) fn about_user(site: &Site) -> Self {
+        Self { time_max: USER_FETCH_MAX, ..Self::proxied(site) }
     }
 
     pub(super) fn header(mut self, name: &str, value: &str) -> Self {
@@ -43,7 +49,7 @@ impl IssuerRequest {
     }
 
     pub(super) async fn send(&self) -> Result<Response, String> {
-        let response = self.request.send(&self.connector, FETCH_MAX).await;
+        let response = self.request.send(&self.connector, self.time_max).await;
         response.map_err(|error| format!("{}: {}", self.request.url, error.reason))
     }
 
@@ -58,6 +64,9 @@ impl IssuerRequest {
     }
 }
 
-pub(super) const DOCUMENT_LEN_MAX: usize = 64 << 10;
+/// The tokens of a user with hundreds of groups take about 100 KiB.
+pub(super) const DOCUMENT_LEN_MAX: usize = 1 << 20;
 
 pub(super) const FETCH_MAX: Duration = Duration::from_secs(4);
+
+const USER_FETCH_MAX: Duration = Duration::from_secs(15);

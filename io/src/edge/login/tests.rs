@@ -217,7 +217,7 @@ async fn discovery_accepts_only_a_short_direct_answer_of_the_trusted_issuer() {
         (url, format!("{url}/keys"), "Ok("),
         ("https://other", format!("{url}/keys"), "calls itself"),
         (url, format!("{url}/moved"), "status 302"),
-        (url, format!("{url}/long"), "at most 65536 bytes"),
+        (url, format!("{url}/long"), "at most 1048576 bytes"),
         (url, "http://127.0.0.1:8500/v1/kv/a?raw".to_owned(), "not an https URL"),
         (url, stranger.url.clone(), "x509: "),
     ] {

@@ -43,10 +43,12 @@ impl Claims {
     ) -> Result<Grants, String> {
         let mut grants = Grants::default();
         // A selector with an unknown field matches nothing, so a misspelt exclusion grants nothing.
-        for rule in rules.iter().filter(|it| {
-            [self, &self.as_inserted(it)].iter().all(|claims| claims.matches(it) == Ok(true))
-        }) {
-            self.bind(rule, datacenter, &mut grants)?;
+        for rule in rules {
+            let is_known = inserted_fields(rule).all(|it| !self.unknown.contains_key(it));
+            let matches = |claims: &Self| claims.matches(rule) == Ok(true);
+            if is_known && matches(self) && matches(&self.as_inserted(rule)) {
+                self.bind(rule, datacenter, &mut grants)?;
+            }
         }
         Ok(grants)
     }
@@ -55,11 +57,8 @@ impl Claims {
     /// would get the name `db` that the selector excludes.
     fn as_inserted(&self, rule: &BindingRule) -> Self {
         let mut claims = self.clone();
-        let parts = [&rule.bind_name, &rule.bind_variable]
-            .into_iter()
-            .flat_map(|it| it.split("${").skip(1));
-        for name in parts.filter_map(|it| it.split('}').next()) {
-            claims.values.entry(name.trim().to_owned()).and_modify(|it| it.make_ascii_lowercase());
+        for name in inserted_fields(rule) {
+            claims.values.entry(name.to_owned()).and_modify(|it| it.make_ascii_lowercase());
         }
         claims
     }
@@ -70,7 +69,7 @@ impl Claims {
         }
         let filter = Filter::parse(&rule.selector)?;
         filter.check_with(self)?;
-        Ok(filter.accepts_despite(self, &|it| self.withheld.contains_key(it)))
+        Ok(filter.accepts_despite(self, &|it| self.unknown.contains_key(it)))
     }
 
     fn bind(
@@ -113,7 +112,6 @@ impl Claims {
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (name, rest) = part.split_once('}').ok_or("invalid BindName: a } is missing")?;
-            self.require_known(name.trim())?;
             let unknown = || format!("invalid BindName: unknown variable accessed: {name}");
             out += &self.values.get(name.trim()).ok_or_else(unknown)?.to_ascii_lowercase();
             out += rest;
@@ -121,6 +119,13 @@ impl Claims {
         }
         Ok(out)
     }
+}
+
+/// The fields that a rule inserts into the name that it binds.
+fn inserted_fields(rule: &BindingRule) -> impl Iterator<Item = &str> {
+    let texts = [&rule.bind_name, &rule.bind_variable].into_iter();
+    let parts = texts.flat_map(|it| it.split("${").skip(1));
+    parts.filter_map(|it| it.split('}').next()).map(str::trim)
 }
 
 /// Longer than any valid name.

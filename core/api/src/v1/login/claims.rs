@@ -16,8 +16,8 @@ pub struct Claims {
     pub(super) lists: BTreeMap<String, Vec<String>>,
     /// The names of the values that the credential has. `None`: it is not a JWT.
     present: Option<Vec<String>>,
-    /// The fields whose claims the issuer has left out for their length, each with its claim.
-    pub(super) withheld: BTreeMap<String, String>,
+    /// The fields whose claims may exist, but have not arrived, each with the reason.
+    pub(super) unknown: BTreeMap<String, String>,
     pub(super) person: Option<Person>,
 }
 
@@ -44,14 +44,7 @@ impl Claims {
     }
 
     pub(super) fn require_all(&self) -> Result<(), String> {
-        self.withheld.keys().try_for_each(|it| self.require_known(it))
-    }
-
-    pub(super) fn require_known(&self, field: &str) -> Result<(), String> {
-        let Some(claim) = self.withheld.get(field) else { return Ok(()) };
-        Err(format!(
-            "the issuer withholds the claim {claim:?}, perhaps because it is too long (_claim_names)"
-        ))
+        self.unknown.values().next().cloned().map_or(Ok(()), Err)
     }
 }
 
@@ -113,13 +106,33 @@ impl ClaimRules {
             let list = elements(find(claim)).iter().map(|it| text(claim, it));
             claims.lists.insert(format!("list.{name}"), list.collect::<Result<_, _>>()?);
         }
-        for (kind, mappings) in [("value", &self.values), ("list", &self.lists)] {
-            let withheld = mappings.iter().filter(|(claim, _)| is_withheld(payload, claim));
-            claims
-                .withheld
-                .extend(withheld.map(|(claim, name)| (format!("{kind}.{name}"), claim.clone())));
+        for (field, claim) in self.fields().filter(|it| is_withheld(payload, it.1)) {
+            let reason = format!(
+                "the issuer withholds the claim {claim:?}, perhaps because it is too long (_claim_names)"
+            );
+            claims.unknown.insert(field, reason);
         }
         Ok(claims)
+    }
+
+    /// Marks the claims that the payload lacks as unknown, because the provider's `UserInfo` has failed.
+    pub(super) fn mark_gaps(&self, payload: &Value, claims: &mut Claims) {
+        for (field, claim) in self.fields().filter(|it| find(payload, it.1).is_null()) {
+            let reason = format!(
+                "the claim {claim:?} is not in the ID token, and the provider's UserInfo has failed"
+            );
+            // A selector can also ask which values exist.
+            if field.starts_with("value.") {
+                claims.unknown.insert("value".to_owned(), reason.clone());
+            }
+            claims.unknown.insert(field, reason);
+        }
+    }
+
+    /// The fields that binding rules can use, each with its claim.
+    fn fields(&self) -> impl Iterator<Item = (String, &str)> {
+        let values = self.values.iter().map(|(claim, name)| (format!("value.{name}"), &**claim));
+        values.chain(self.lists.iter().map(|(claim, name)| (format!("list.{name}"), &**claim)))
     }
 
     /// A missing end or start of the validity follows from the other times and its leeway.

@@ -13,6 +13,7 @@ use tribune_base::cbor;
 use tribune_base::id::Uuid;
 use tribune_base::json::{base64, base64_url, base64_url_decode};
 use tribune_base::secret::{Digest, Secret};
+use tribune_base::text::is_control_or_bidi;
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::{form_encoded, segment};
 
@@ -90,6 +91,16 @@ pub struct Callback {
     pub state: String,
     /// The code, or a message for the user.
     pub code: Result<Secret, String>,
+}
+
+/// The provider at which a login has begun. All providers send the browser back to the same address, so the program at
+/// that address must not give the code of one to another (RFC 9207).
+#[derive(Debug)]
+pub struct ExpectedIssuer<'a> {
+    /// Empty: the server is of an earlier release, and has not named it.
+    pub(crate) url: &'a str,
+    /// Whether the provider promises to name itself in each callback.
+    pub(crate) is_required: bool,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -189,7 +200,7 @@ impl Server<'_> {
 
 impl Client {
     fn check_redirect(&self, uri: &str) -> Result<(), Error> {
-        if self.redirects.iter().any(|it| it == uri) {
+        if self.redirects.iter().any(|it| without_loopback_port(it) == without_loopback_port(uri)) {
             return Ok(());
         }
         Err(Error::Denied(format!(
@@ -213,13 +224,22 @@ impl Client {
     }
 }
 
+/// A program on the user's machine may listen at any port (RFC 8252, section 7.3).
+fn without_loopback_port(uri: &str) -> (&str, &str) {
+    for origin in ["http://localhost", "http://127.0.0.1", "http://[::1]"] {
+        let Some(rest) = uri.strip_prefix(origin) else { continue };
+        let (port, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if port.is_empty() || port.strip_prefix(':').is_some_and(|it| it.parse::<u16>().is_ok()) {
+            return (origin, path);
+        }
+    }
+    (uri, "")
+}
+
 impl Callback {
     /// Reads the query of a URL.
     pub fn parse(query: &str) -> Self {
-        let get = |name| {
-            let mut pairs = query.split('&').filter_map(|it| it.split_once('='));
-            pairs.find(|it| it.0 == name).map(|it| decode(it.1).into_owned()).unwrap_or_default()
-        };
+        let get = |name| parameters(query, name).next().unwrap_or_default();
         let code = match get("error") {
             error if error.is_empty() => Ok(Secret(get("code"))),
             error => {
@@ -229,6 +249,36 @@ impl Callback {
         };
         Self { state: get("state"), code }
     }
+}
+
+impl<'a> ExpectedIssuer<'a> {
+    /// Reads the response to [`AUTH_URL`].
+    pub fn of(response: &'a Value) -> Self {
+        let url = response["Issuer"].as_str().unwrap_or_default();
+        Self { url, is_required: response["RequireIssuer"] == true }
+    }
+
+    /// Like [`Callback::parse`]. A callback of another provider has no code.
+    pub fn callback(&self, query: &str) -> Callback {
+        let (mut callback, url) = (Callback::parse(query), self.url);
+        if !url.is_empty() && parameters(query, "iss").any(|it| it != url) {
+            callback.code = Err(format!(
+                "The login began at {url:?}, but another provider has answered (iss). Sign in again."
+            ));
+        } else if self.is_required
+            && callback.code.is_ok()
+            && parameters(query, "iss").next().is_none()
+        {
+            callback.code = Err(format!("{url:?} has not named itself in its answer (iss)"));
+        }
+        callback
+    }
+}
+
+/// The values of a parameter.
+fn parameters(query: &str, name: &str) -> impl Iterator<Item = String> {
+    let pairs = query.split('&').filter_map(|it| it.split_once('='));
+    pairs.filter(move |it| it.0 == name).map(|it| decode(it.1).into_owned())
 }
 
 impl Authorization {
@@ -244,10 +294,12 @@ impl Authorization {
             return Err(format!("the authorization_endpoint {url:?} is not a URL"));
         }
         let separator = if url.contains('?') { '&' } else { '?' };
-        Ok(Response::json(
-            200,
-            json!({ "AuthURL": format!("{url}{separator}{}", self.query) }).to_string(),
-        ))
+        let body = json!({
+            "AuthURL": format!("{url}{separator}{}", self.query),
+            "Issuer": self.issuer.url,
+            "RequireIssuer": document["authorization_response_iss_parameter_supported"] == true,
+        });
+        Ok(Response::json(200, body.to_string()))
     }
 }
 
@@ -294,13 +346,24 @@ impl Exchange {
         if payload["exp"].is_null() || payload["sub"].as_str().is_none_or(str::is_empty) {
             return Err("the ID token lacks its subject or its expiry (sub, exp)".to_owned());
         }
+        // A user can remove `acr_values` from the URL.
+        let requested = self.client.acr_values.join(" ");
+        if !requested.trim().is_empty()
+            && requested.split_whitespace().all(|it| payload["acr"] != it)
+        {
+            return Err(format!(
+                "the provider does not confirm a sign-in of the kind {requested:?} (acr)"
+            ));
+        }
         self.client.rules.check(payload, now).map(drop)
     }
 
-    /// Whether the ID token lacks a name or a mapped claim, which many providers give only at their `UserInfo` endpoint.
+    /// Whether the ID token lacks a name, the state of its address, or a mapped claim. Many providers give these only at
+    /// their `UserInfo` endpoint.
     pub fn needs_user_info(&self, payload: &Value) -> bool {
         let ClaimRules { values, lists, .. } = &self.client.rules;
         name(payload).is_none()
+            || payload["email"].is_string() && payload["email_verified"].is_null()
             || values.keys().chain(lists.keys()).any(|it| find(payload, it).is_null())
     }
 
@@ -318,9 +381,25 @@ impl Exchange {
                 payload[claim] = value.clone();
             }
         }
+        self.claims_of(&payload, name(&payload))
+    }
+
+    /// The claims of a [checked](Self::check) ID token whose `UserInfo` has failed. Its gaps are unknown, and not empty.
+    ///
+    /// # Errors
+    ///
+    /// A claim is withheld or has the wrong type.
+    pub fn claims_without_user_info(&self, payload: &Value) -> Result<Claims, String> {
+        let is_verified = [json!(true), json!("true")].contains(&payload["email_verified"]);
+        let mut claims = self.claims_of(payload, name_claim(payload, is_verified))?;
+        self.client.rules.mark_gaps(payload, &mut claims);
+        Ok(claims)
+    }
+
+    fn claims_of(&self, payload: &Value, name: Option<&str>) -> Result<Claims, String> {
         let subject = payload["sub"].as_str().unwrap_or_default();
-        let name = name(&payload).unwrap_or(subject).chars().filter(|it| !it.is_control());
-        let mut claims = self.client.rules.map(&payload)?;
+        let name = name.unwrap_or(subject).chars().filter(|it| !is_control_or_bidi(*it));
+        let mut claims = self.client.rules.map(payload)?;
         // A person can read the cause, and would not understand a token that lacks some permissions.
         claims.require_all()?;
         claims.person =
@@ -331,10 +410,13 @@ impl Exchange {
 
 /// Users may have typed another person's address as their own, so one that is not verified does not count.
 fn name(payload: &Value) -> Option<&str> {
-    let is_unverified = [json!(false), json!("false")].contains(&payload["email_verified"]);
+    name_claim(payload, ![json!(false), json!("false")].contains(&payload["email_verified"]))
+}
+
+fn name_claim(payload: &Value, may_be_address: bool) -> Option<&str> {
     let claims = ["email", "preferred_username", "upn", "username"].into_iter();
     claims
-        .filter(|it| *it != "email" || !is_unverified)
+        .filter(|it| *it != "email" || may_be_address)
         .find_map(|it| payload[it].as_str().filter(|it| !it.trim().is_empty()))
 }
 
@@ -387,5 +469,20 @@ fn a_state_lasts_ten_minutes_for_one_provider_also_across_a_new_cluster_key() {
         (1, 0, "https://b", "state"),
     ] {
         assert!(step(&[key], now, url, back.clone()).unwrap_err().to_string().contains(want));
+    }
+}
+
+#[test]
+fn only_the_port_of_a_loopback_address_may_differ() {
+    let allowed = without_loopback_port("http://localhost:8550/back");
+    for (uri, want) in [
+        ("http://localhost:9/back", true),
+        ("http://localhost/back", true),
+        ("http://localhost:9/other", false),
+        ("http://127.0.0.1:8550/back", false),
+        ("http://localhost.example:8550/back", false),
+        ("http://localhost:1@example/back", false),
+    ] {
+        assert_eq!(without_loopback_port(uri) == allowed, want, "{uri}");
     }
 }

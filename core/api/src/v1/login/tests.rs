@@ -140,5 +140,6 @@ fn no_grant_depends_on_a_claim_that_the_issuer_withholds() {
     ] {
         assert_eq!(count("${value.app}", selector), Ok(want), "{selector}");
     }
-    assert!(count("web${value.b}", "").unwrap_err().contains("withholds the claim"));
+    assert_eq!(count("web${value.b}", ""), Ok(0));
+    assert!(claims.require_all().unwrap_err().contains("withholds the claim"));
 }

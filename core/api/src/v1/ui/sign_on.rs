@@ -18,7 +18,7 @@ use super::session::{EXPIRED, PENDING_COOKIE, SIGN_OUT, TOKEN_COOKIE, cookie_val
 use super::{Session, see_other};
 use crate::evaluate::{Answer, QueryContext};
 use crate::v1::acl::LOGOUT;
-use crate::v1::login::oidc::{self, Callback};
+use crate::v1::login::oidc::{self, Callback, ExpectedIssuer};
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method, Request, Response};
 use crate::wire::json::Raw;
@@ -116,7 +116,10 @@ impl<'a> SignOn<'a> {
                 // Browsers drop a cookie of more than 4,096 bytes.
                 let next =
                     Some(session.next(request)).filter(|it| it.len() <= 1_000).unwrap_or_default();
+                let issuer = ExpectedIssuer::of(&body);
                 let pending = form_encoded(&[
+                    ("issuer", issuer.url),
+                    ("requires", if issuer.is_required { "iss" } else { "" }),
                     ("method", method),
                     ("redirect", redirect),
                     ("nonce", nonce),
@@ -158,7 +161,11 @@ impl Step {
             return Ok(Self::Begin { method: method.to_owned(), redirect, nonce });
         }
         nonce.ok_or("This browser has begun no sign-in at this address in the last ten minutes. Sign in again.")?;
-        let Callback { state, code } = Callback::parse(query);
+        let issuer = ExpectedIssuer {
+            url: session.pending.get("issuer").unwrap_or_default(),
+            is_required: session.pending.get("requires") == Some("iss"),
+        };
+        let Callback { state, code } = issuer.callback(query);
         Ok(Self::Finish { state, code: code? })
     }
 }

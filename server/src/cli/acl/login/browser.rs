@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tribune_api::login::oidc::{AUTH_URL, CALLBACK, Callback, LIFETIME};
+use tribune_api::login::oidc::{AUTH_URL, CALLBACK, Callback, ExpectedIssuer, LIFETIME};
 use tribune_io::{entropy, platform};
 
 use super::{post, text};
@@ -35,7 +35,8 @@ pub(super) fn log_in(
     let listener = client.runtime.block_on(listen(address)).map_err(failed)?;
     login["RedirectURI"] = format!("http://{address}/oidc/callback").into();
     login["ClientNonce"] = format!("{:x}", entropy::draw().map_err(|it| describe(&it))?).into();
-    let url = text(&post(client, AUTH_URL, &login)?["AuthURL"]);
+    let begun = post(client, AUTH_URL, &login)?;
+    let url = text(&begun["AuthURL"]);
     // An opener would also run a file, or take the text as an option.
     let parts =
         url.split_once('?').filter(|_| url.starts_with("https://") || url.starts_with("http://"));
@@ -44,12 +45,10 @@ pub(super) fn log_in(
     let mut browser = Command::new(terminal.env("BROWSER").unwrap_or(platform::URL_OPENER));
     _ = browser.arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 
-    let callback =
+    let query =
         client.runtime.block_on(async { timeout(LIFETIME, receive(listener, &state)).await });
-    let code = callback
-        .map_err(|_| "the browser has not returned within ten minutes")?
-        .map_err(failed)?
-        .code?;
+    let query = query.map_err(|_| "the browser has not returned within ten minutes")?;
+    let code = ExpectedIssuer::of(&begun).callback(&query.map_err(failed)?).code?;
     let body = json!({ "AuthMethod": login["AuthMethod"], "ClientNonce": login["ClientNonce"], "State": state, "Code": code.0 });
     post(client, CALLBACK, &body)
 }
@@ -66,8 +65,8 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
     result
 }
 
-/// Browsers also open connections that they never use, and ask for icons.
-async fn receive(listener: TcpListener, state: &str) -> io::Result<Callback> {
+/// Returns the query with which the browser has returned. Browsers also open connections that they never use, and ask for icons.
+async fn receive(listener: TcpListener, state: &str) -> io::Result<String> {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -75,21 +74,21 @@ async fn receive(listener: TcpListener, state: &str) -> io::Result<Callback> {
                 connections.spawn(answer(accepted?.0, state.to_owned()));
             }
             Some(ended) = connections.join_next() => {
-                if let Some(callback) = ended? {
-                    return Ok(callback);
+                if let Some(query) = ended? {
+                    return Ok(query);
                 }
             }
         }
     }
 }
 
-/// Answers one request. Returns its parameters if it belongs to this login.
-async fn answer(stream: TcpStream, state: String) -> Option<Callback> {
+/// Answers one request. Returns its query if it belongs to this login.
+async fn answer(stream: TcpStream, state: String) -> Option<String> {
     let received = OnceLock::new();
     let service = service_fn(|request| {
-        let callback = Callback::parse(request.uri().query().unwrap_or_default());
-        let (status, text) = if callback.state == state {
-            _ = received.set(callback);
+        let query = request.uri().query().unwrap_or_default();
+        let (status, text) = if Callback::parse(query).state == state {
+            _ = received.set(query.to_owned());
             (StatusCode::OK, "You can close this page. The login continues in your terminal.\n")
         } else {
             (StatusCode::BAD_REQUEST, "The state does not belong to the login that waits here.\n")

@@ -3,10 +3,12 @@
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::delivery::Workplace;
+
+const POLL: Duration = Duration::from_millis(20);
 
 fn main() {
     // All instances share one address.
@@ -55,11 +57,19 @@ fn main() {
         };
         for round in 1..=3 {
             place.write("shop/pool", (count + round).to_string());
-            let (before, time, after) = (work(), apply("shop", "-verify=shop"), work());
+            let (before, start) = (work(), Instant::now());
+            let mut running = place.spawn_at(agent, "kv apply -prefix=shop -verify=shop shop", &[]);
+            // The time that then shows whether the instances live is the same for each number of them.
+            while !running.log().contains("watching") && !running.has_ended() {
+                std::thread::sleep(POLL);
+            }
+            let (time, after) = (start.elapsed(), work());
+            running.ends(0, "Success!");
+            let idle_from = work();
             // Idle instances renew their sessions too, so the work of an equal time without a change is subtracted.
             std::thread::sleep(time);
             let idle = work();
-            let added = |n: usize| (after[n] - before[n]) - (idle[n] - after[n]);
+            let added = |n: usize| (after[n] - before[n]) - (idle[n] - idle_from[n]);
             let [agents, own, writes] = [0, 1, 2].map(|n| added(n) / count as f64);
             println!(
                 "{count} instances: {time:.1?}. For each: {writes:.1} writes, {agents:.1} ms of CPU in agents, {own:.1} ms in itself"

@@ -23,7 +23,7 @@ use crate::log::Level;
 use crate::owed::OwedMark;
 use crate::program::Order;
 use crate::progress::{Progress, State};
-use crate::report::Outbox;
+use crate::report::{Outbox, Report};
 use crate::settings::{Form, Mode, Settings};
 use crate::snapshot::Snapshot;
 use crate::source::{Place, Source};
@@ -36,6 +36,8 @@ use versions::Versions;
 pub(crate) struct Links<'a> {
     pub(crate) orders: &'a mpsc::Sender<Order>,
     pub(crate) outbox: &'a watch::Sender<Outbox>,
+    /// The report that the cluster has. `None`: there is none yet, or the last write has failed.
+    pub(crate) stored: &'a watch::Receiver<Option<Report>>,
     pub(crate) reload: &'a Notify,
     pub(crate) rollout: &'a SharedRollout,
 }
@@ -207,6 +209,7 @@ impl Delivery {
         self.progress.take_overdue(now).iter().for_each(|it| Level::Warn.log(it));
         self.held_at = (!self.admit(&data, now, links)).then_some(now);
         if self.held_at.is_none() {
+            links.unless_stopped(self.announce(now, links)).await;
             links.unless_stopped(self.install(now)).await;
         }
         self.run_commands().await;

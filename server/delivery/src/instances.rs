@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_api::delivery::reports_of;
+use tribune_client::follow::BlockingQuery;
 use tribune_client::kv::Pair;
 use tribune_client::rows::{Rows, Update};
-use tribune_client::{ApiClient, RequestError};
+use tribune_client::{ApiClient, Reply, RequestError};
 
 use crate::data::{Answer, Part};
+use crate::deployment::{Condition, Member, Reads};
 use crate::feed::read::{Failure, Reader};
 use crate::progress::State;
 use crate::report::Report;
@@ -31,8 +33,10 @@ pub struct Reports {
     rows: Rows,
     reader: Reader,
     by_id: BTreeMap<String, Instance>,
-    /// The instances that no longer run.
-    ended: BTreeSet<String>,
+    /// The sessions of the instances that run, by their ids.
+    sessions: BTreeMap<String, String>,
+    /// The last reports of the instances whose keys were deleted while this followed them.
+    deleted: BTreeMap<String, Instance>,
     /// The version of each list of sources, as of the last report about it.
     versions: BTreeMap<Vec<What>, String>,
 }
@@ -64,6 +68,18 @@ pub async fn resume(api: &ApiClient, name: &str) -> Result<bool, RequestError> {
     Ok(has_any)
 }
 
+/// The address of the leader, for a [`Soak`](crate::deployment::Soak). It is empty if a proxy blocks that request.
+///
+/// # Errors
+///
+/// The agent or the servers do not answer.
+pub async fn leader(api: &ApiClient) -> Result<String, Failure> {
+    match BlockingQuery::new(api, "/v1/status/leader", &[]).next().await.and_then(Reply::json) {
+        Err(error) if error.is_transient() => Err(error.into()),
+        other => Ok(other.unwrap_or_default()),
+    }
+}
+
 impl Instance {
     /// Why it has failed with the current keys.
     pub fn failure(&self) -> Option<&str> {
@@ -93,14 +109,15 @@ impl Instance {
 impl Reports {
     /// Does not read yet.
     pub fn new(api: &ApiClient, application: &str) -> Self {
-        let (folder, (by_id, ended, versions)) = (reports_of(application), Default::default());
+        let folder = reports_of(application);
         Self {
             rows: Rows::keys(api, &folder),
             reader: Reader::new(api.clone()),
             folder,
-            by_id,
-            ended,
-            versions,
+            by_id: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            versions: BTreeMap::new(),
         }
     }
 
@@ -111,35 +128,57 @@ impl Reports {
     ///
     /// The reports or their keys cannot be read.
     pub async fn update(&mut self, is_whole: bool) -> Result<(), Failure> {
-        let Update::<Pair> { is_whole, changes } = self.rows.next(is_whole).await?;
-        if is_whole {
-            (self.by_id, self.ended, self.versions) = Default::default();
+        // Only the changes have the last report of an instance that is gone.
+        let update = self.rows.next(false).await?;
+        let needs_list = is_whole && !update.is_whole;
+        let mut outdated = self.store(update)?;
+        if needs_list {
+            let update = self.rows.next(true).await?;
+            outdated = self.store(update)?;
         }
-        let mut outdated = BTreeSet::new();
-        for (pair, exists) in changes {
-            let id = pair.key.strip_prefix(&self.folder).unwrap_or(&pair.key).to_owned();
-            self.by_id.remove(&id);
-            self.ended.remove(&id);
-            let report: Report = match serde_json::from_slice(&pair.value()) {
-                Ok(report) if exists => report,
-                Err(error) if exists && pair.session.is_some() => {
-                    return Err(Failure::Refusal(format!("{} is not a report: {error}", pair.key)));
-                }
-                Ok(_) | Err(_) => continue,
-            };
-            let is_current = self.versions.get(&report.reads) == Some(&report.seen);
-            outdated.extend((!is_current).then(|| report.reads.clone()));
-            self.ended.extend(pair.session.is_none().then(|| id.clone()));
-            self.by_id.insert(id.clone(), Instance { id, report, is_current });
+        if outdated.is_empty() {
+            return Ok(());
         }
-        for reads in &outdated {
-            let version = self.version(reads).await?;
-            self.versions.insert(reads.clone(), version);
+        for reads in outdated {
+            let version = self.version(&reads).await?;
+            self.versions.insert(reads, version);
         }
-        for it in self.by_id.values_mut().take_while(|_| !outdated.is_empty()) {
+        for it in self.by_id.values_mut().chain(self.deleted.values_mut()) {
             it.is_current = self.versions.get(&it.report.reads) == Some(&it.report.seen);
         }
         Ok(())
+    }
+
+    /// Returns the lists of sources whose versions have to be read again.
+    fn store(&mut self, update: Update<Pair>) -> Result<BTreeSet<Vec<What>>, Failure> {
+        let mut outdated = BTreeSet::new();
+        if update.is_whole {
+            (self.by_id, self.sessions, self.versions) = Default::default();
+            outdated.extend(self.deleted.values().map(|it| it.report.reads.clone()));
+        }
+        for (pair, exists) in update.changes {
+            let id = pair.key.strip_prefix(&self.folder).unwrap_or(&pair.key).to_owned();
+            self.by_id.remove(&id);
+            self.sessions.remove(&id);
+            self.deleted.remove(&id);
+            let report: Report = match serde_json::from_slice(&pair.value()) {
+                Ok(report) => report,
+                Err(error) if exists && pair.session.is_some() => {
+                    return Err(Failure::Refusal(format!("{} is not a report: {error}", pair.key)));
+                }
+                Err(_) => continue,
+            };
+            let is_current = self.versions.get(&report.reads) == Some(&report.seen);
+            if !is_current {
+                outdated.insert(report.reads.clone());
+            }
+            if let Some(session) = pair.session.filter(|_| exists) {
+                self.sessions.insert(id.clone(), session);
+            }
+            let reports = if exists { &mut self.by_id } else { &mut self.deleted };
+            reports.insert(id.clone(), Instance { id, report, is_current });
+        }
+        Ok(outdated)
     }
 
     /// The instances that run, and those that have ended with a failure of the current keys. A failure that has not
@@ -163,7 +202,38 @@ impl Reports {
 
     /// Whether the process of an instance still exists.
     pub fn runs(&self, instance: &Instance) -> bool {
-        !self.ended.contains(&instance.id)
+        self.sessions.contains_key(&instance.id)
+    }
+
+    /// The sessions of the instances that run.
+    pub fn sessions(&self) -> BTreeSet<&str> {
+        self.sessions.values().map(String::as_str).collect()
+    }
+
+    /// All reports as a deployment sees them, also those of instances that have ended.
+    pub fn members(&self, reads: impl Fn(&Instance) -> Reads) -> Vec<Member> {
+        let listed: BTreeSet<_> = self.all().map(|it| &it.id).collect();
+        let mut members = Vec::new();
+        for instance in self.by_id.values().chain(self.deleted.values()) {
+            let Instance { id, report, is_current } = instance;
+            let condition = match &report.state {
+                _ if !is_current => Condition::Unfinished,
+                State::Failed(why) if listed.contains(id) => Condition::Failed(why.clone()),
+                State::Failed(why) => Condition::Crashed(why.clone()),
+                _ if !self.runs(instance) => Condition::Unfinished,
+                State::Applied => Condition::Well,
+                State::Pending => Condition::Unfinished,
+                State::Waiting(why) => Condition::Waiting(why.clone()),
+            };
+            members.push(Member {
+                id: id.clone(),
+                session: self.sessions.get(id).cloned(),
+                condition,
+                reads: reads(instance),
+                has_started: report.has_started.map(|it| it && *is_current),
+            });
+        }
+        members
     }
 
     async fn version(&mut self, keys: &[What]) -> Result<String, Failure> {

@@ -8,7 +8,7 @@
 //!              └──── sources in use ────┘                                    └──► copy, report
 //! ```
 //!
-//! `template`, `variables`, `progress`, `rollout`, `supervise`, `verify` and `feed::plan` decide, and have no IO: time,
+//! `template`, `variables`, `progress`, `rollout`, `supervise`, `deployment` and `feed::plan` decide, and have no IO: time,
 //! files and the environment are their inputs.
 //!
 //! A rendering names the sources that it has used. The feed reads them, and the rendering is repeated,
@@ -22,9 +22,12 @@
 #![forbid(unsafe_code)]
 
 mod child;
+#[doc(hidden)]
+pub mod compat;
 mod copy;
 mod data;
 mod deliver;
+pub mod deployment;
 mod feed;
 #[doc(hidden)]
 pub mod fuzz;
@@ -46,8 +49,10 @@ mod supervise;
 mod template;
 mod turns;
 mod variables;
-pub mod verify;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use compat::verify;
 pub use process::{CONFIG_ERROR, run};
 pub use settings::{Connection, Kind, Settings, boolean};
 pub use template::SOCKADDR;

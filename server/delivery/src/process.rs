@@ -61,6 +61,7 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     let _pid_file = pid_file.map_err(|it| io::Error::other(format!("pid_file: {it}")))?;
     let (orders, inbox) = mpsc::channel(1);
     let (outbox, reports) = watch::channel(None);
+    let (on_stored, stored) = watch::channel(None);
     let mut reporter = settings.report.as_ref().map(Reporter::new);
     let (id, policy) = (settings.report.as_ref().map(|it| it.id.clone()), settings.policy);
     let delivery = Delivery::new(settings, api);
@@ -69,7 +70,13 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     let turns = reporter.as_ref().zip(policy.max_parallel);
     let turns =
         turns.map(|(reporter, count)| Turns::new(&rollout, outbox.subscribe(), reporter, count));
-    let links = Links { orders: &orders, outbox: &outbox, reload: &reload, rollout: &rollout };
+    let links = Links {
+        orders: &orders,
+        outbox: &outbox,
+        stored: &stored,
+        reload: &reload,
+        rollout: &rollout,
+    };
     let mut delivering = pin!(async {
         if let Some(code) = deliver(delivery, &links, load).await {
             _ = orders.send(Order::Exit(code)).await;
@@ -80,7 +87,7 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
         biased;
         code = program::run(supervisor, &mut signals, inbox, &reload, &rollout) => code,
         () = &mut delivering => unreachable!("the supervisor still takes orders"),
-        never = if_any(reporter.as_mut().map(|it| it.run(reports))) => match never {},
+        never = if_any(reporter.as_mut().map(|it| it.run(reports, on_stored))) => match never {},
         never = if_any(turns.as_ref().map(Turns::run)) => match never {},
     };
     // The commands of the installed files run to their end, unless a second signal arrives.

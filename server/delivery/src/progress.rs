@@ -148,8 +148,13 @@ impl Progress {
             (Ok(has_changed), phase) => {
                 (*phase, output.was_installed) = (Phase::Current, true);
                 self.news = self.news.max(Some(has_changed));
-                if let Some(command) = output.command.filter(|_| has_changed) {
-                    self.owe(command, now);
+                let own = output.command;
+                // A command that has failed may read this file too.
+                for (n, owed) in self.commands.iter_mut().enumerate() {
+                    let has_failed = owed.as_ref().is_some_and(|it| it.error.is_some());
+                    if has_changed && (own == Some(n) || has_failed) {
+                        *owed = Some(Attempt::new(now));
+                    }
                 }
             }
             (Err(error), Phase::Due(attempt)) => attempt.fail(error, now),
@@ -249,7 +254,10 @@ impl Progress {
                 Phase::Current => {}
             }
         }
-        attempts.extend(self.commands.iter().flatten());
+        // While new content waits, the error of a command is about the earlier content.
+        if attempts.iter().all(|it| it.error.is_some()) {
+            attempts.extend(self.commands.iter().flatten());
+        }
         errors.extend(attempts.iter().filter_map(|it| it.error.as_deref()));
         if !errors.is_empty() {
             State::Failed(errors.join("; "))
@@ -318,6 +326,20 @@ mod tests {
         progress.on_content(1, now);
         progress.on_installed(1, Ok(true), now);
         assert_eq!((progress.commands(now), progress.take_changes()), (vec![0], Some(true)));
+    }
+
+    #[test]
+    fn the_error_of_a_command_does_not_count_against_content_that_waits() {
+        let now = Instant::now();
+        let mut progress = running(now);
+        progress.on_installed(0, Ok(true), now);
+        progress.on_ran(0, Err("reload".into()), now);
+        progress.on_content(1, now);
+        assert_eq!(progress.state(), State::Pending);
+        progress.on_ran(0, Err("reload".into()), now);
+        assert_eq!(progress.state(), State::Pending);
+        progress.on_installed(1, Ok(false), now);
+        assert_eq!(progress.state(), State::Failed("reload".into()), "the file is the same");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tribune_client::session::{self, Session};
 use tribune_client::{ApiClient, Reply};
 
 pub use crate::feed::read::Failure;
-pub use crate::instances::{Instance, Reports, instances, resume};
+pub use crate::instances::{Instance, Reports, instances, leader, resume};
 use crate::log::Level;
 pub use crate::progress::State;
 use crate::source::What;
@@ -30,6 +30,9 @@ pub struct Report {
     pub state: State,
     /// The digest of those.
     pub(crate) seen: String,
+    /// Whether it has begun to use those. `None`: it is of release 0.2.0 or earlier.
+    #[serde(default)]
+    pub(crate) has_started: Option<bool>,
     /// The keys and prefixes that it reads in its own datacenter.
     pub(crate) reads: Vec<What>,
 }
@@ -60,15 +63,22 @@ impl Reporter {
         Self { address: address.clone(), key, session: None, session_id: watch::Sender::new(None) }
     }
 
-    /// Writes each new report, and the last one again after the session was lost. Cancel safe.
-    pub(crate) async fn run(&mut self, mut outbox: watch::Receiver<Outbox>) -> Infallible {
+    /// Writes each new report, and the last one again after the session was lost. `stored` gets the result of each attempt.
+    /// Cancel safe.
+    pub(crate) async fn run(
+        &mut self,
+        mut outbox: watch::Receiver<Outbox>,
+        stored: watch::Sender<Option<Report>>,
+    ) -> Infallible {
         let (mut logged, mut retry) = (String::new(), Retry::default());
         loop {
             retry.wait().await;
             let newest = outbox.borrow_and_update().clone();
             if let Some((api, report)) = newest {
                 let written = timeout(TTL, self.write(api.clone(), &report)).await;
-                if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
+                let written = written.unwrap_or_else(|_| Err("no answer".to_owned()));
+                stored.send_replace(written.is_ok().then_some(report));
+                if let Err(error) = written {
                     if std::mem::replace(&mut logged, error.clone()) != error {
                         Level::Warn.log(format!("cannot report to {}: {error}", self.key));
                     }
@@ -144,6 +154,9 @@ impl Reporter {
 
 /// How long the report of a killed instance stays, and its turn.
 pub(crate) const TTL: Duration = Duration::from_secs(15);
+
+/// The same, with the time that the leader takes to delete it.
+pub const EXPIRY: Duration = TTL.saturating_add(Duration::from_secs(2));
 
 /// How long the report stays of an instance that has ended with a failure.
 const FAILURE_TTL: &str = "15m";

@@ -10,7 +10,7 @@
 //! failure. So a bad version starts once for each turn, and once more for each session that ends during its trial.
 
 #[cfg(test)]
-mod model;
+pub(crate) mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

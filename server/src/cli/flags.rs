@@ -1,12 +1,14 @@
 //! `tribune flags import` and `tribune flags export`
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 use tribune_api::flags::{FOLDER, file};
-use tribune_base::json::base64;
+use tribune_client::blocking::block_on;
 use tribune_client::kv::{Pair, path};
 
 use crate::cli::client::Client;
+use crate::cli::kv::change::{Change, TURNED_OFF};
+use crate::cli::kv::transaction::Writer;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -35,6 +37,9 @@ pub(crate) struct Import {
     /// Allow several transactions, for a file with more than 128 flags.
     #[arg(long)]
     in_parts: bool,
+    /// Also turn on the flags that were turned off after their last import.
+    #[arg(long)]
+    turn_on: bool,
     #[command(flatten)]
     set: Set,
     /// The file in JSON or YAML, or - for the standard input.
@@ -110,14 +115,33 @@ impl Import {
             )));
         }
         let client = Client::new(&self.set.target, terminal).map_err(|it| it.to_string())?;
-        let pairs = Vec::from_iter(flags.into_iter().map(|it| (self.set.folder() + &it.0, it.1)));
-        for part in pairs.chunks(OPERATIONS_MAX) {
-            let operations = part.iter().map(|(key, value)| {
-                json!({ "KV": { "Verb": "set", "Key": key, "Value": base64(value.as_bytes()) } })
-            });
-            let reply = client.put("/v1/txn", &[], Value::from_iter(operations).to_string());
-            reply.and_then(|it| it.ok()).map_err(|it| format!("Error writing the flags: {it}"))?;
-            part.iter().for_each(|it| terminal.item(format!("Imported: {}", it.0)));
+        let folder = self.set.folder();
+        let mut writer = Writer::new(&client.api, &folder, self.in_parts);
+        let mut stored = block_on(&client.runtime, writer.stored())
+            .map_err(|it| format!("Error reading the flags: {it}"))?;
+        let (mut changes, mut imported) = (Vec::new(), Vec::new());
+        for (name, value) in flags {
+            let key = format!("{folder}{name}");
+            let old = stored.remove(&key);
+            let is_equal = old.as_ref().is_some_and(|it| it.value == value.as_bytes());
+            let change = Change::deploying(key.clone(), old, value.into());
+            if change.undoes_kill_switch() && !self.turn_on {
+                terminal.note(format!("Warning: {key} stays as it is: {TURNED_OFF}"));
+                continue;
+            }
+            imported.push(key);
+            if !is_equal {
+                changes.push(change);
+            }
+        }
+        if let Err(error) = block_on(&client.runtime, writer.write(&mut changes)) {
+            for change in &changes[..writer.written] {
+                terminal.item(format!("Imported: {}", change.key));
+            }
+            return Err(format!("Error writing the flags: {error}").into());
+        }
+        for key in imported {
+            terminal.item(format!("Imported: {key}"));
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod checkout;
 mod files;
 mod haproxy;
 mod meaning;
@@ -11,4 +12,5 @@ mod proxy;
 mod rolling;
 mod status;
 mod supervisor;
+mod verdict;
 mod verify;

@@ -1,7 +1,9 @@
 //! Keeps the data of the versions between which the [`Rollout`](crate::rollout::Rollout) chooses, and tells it how their
 //! delivery goes.
 
-use tokio::time::Instant;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
 
 use super::{Delivery, Links};
 use crate::data::Data;
@@ -24,6 +26,9 @@ pub(super) struct Versions {
     /// The index and the version of the keys that were last applied.
     applied: (u64, String),
 }
+
+/// How long new keys wait for the report that announces them.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 
 impl Versions {
     pub(super) fn new(good: Option<Snapshot>) -> Self {
@@ -127,16 +132,41 @@ impl Delivery {
     pub(super) async fn settle(&mut self, links: &Links<'_>) {
         self.promote(links).await;
         if self.settings.report.is_some() {
-            let report = self.report(links);
-            links.outbox.send_if_modified(|outbox| {
-                outbox.replace((self.api.clone(), report.clone())).is_none_or(|it| it.1 != report)
-            });
+            self.send_report(links);
         }
+    }
+
+    /// Reports that new keys are about to be used, and waits until that is stored. They may kill this process at once, and
+    /// a deployment must be able to tell that from an earlier death.
+    pub(super) async fn announce(&mut self, now: Instant, links: &Links<'_>) {
+        let is_stored = |it: &Option<Report>, seen: &str| {
+            it.as_ref().is_none_or(|it| it.seen == seen && it.has_started == Some(true))
+        };
+        if links.stored.borrow().is_none()
+            || !self.runs_newest()
+            || self.progress.installs(now).is_empty()
+        {
+            return;
+        }
+        let seen = self.versions.newest.at_home().2;
+        if !is_stored(&links.stored.borrow(), &seen) {
+            self.send_report(links);
+            let mut stored = links.stored.clone();
+            _ = timeout(ANNOUNCE_MAX, stored.wait_for(|it| is_stored(it, &seen))).await;
+        }
+    }
+
+    fn send_report(&mut self, links: &Links<'_>) {
+        let report = self.report(links);
+        links.outbox.send_if_modified(|outbox| {
+            outbox.replace((self.api.clone(), report.clone())).is_none_or(|it| it.1 != report)
+        });
     }
 
     fn report(&mut self, links: &Links<'_>) -> Report {
         let (rollout, runs_newest) = (links.rollout.machine.borrow(), self.runs_newest());
         let Versions { newest, running, good, applied, .. } = &mut self.versions;
+        let (newest, running) = (&*newest, &*running);
         if let Some((_, index, version)) =
             good.as_ref().map(Snapshot::at_home).filter(|it| it.2 != applied.1)
         {
@@ -159,6 +189,7 @@ impl Delivery {
             (None, state) => (newest, state),
         };
         let ((reads, _, seen), (index, version)) = (subject.at_home(), applied.clone());
-        Report { index, version, state, seen, reads }
+        let has_started = Some(subject.version == running.version);
+        Report { index, version, state, seen, has_started, reads }
     }
 }

@@ -18,26 +18,26 @@ enum Bug {
     KeepsTurn,
 }
 
-struct Instance {
-    rollout: Rollout,
+pub(crate) struct Instance {
+    pub(crate) rollout: Rollout,
     /// Versions are positions in [`Fleet::values`].
-    seen: usize,
-    copy: Option<usize>,
+    pub(crate) seen: usize,
+    pub(crate) copy: Option<usize>,
     /// The value that its program runs on.
-    program: Option<u64>,
+    pub(crate) program: Option<u64>,
     /// Whether the program has ended, and the process exits once that is recorded.
-    is_exiting: bool,
+    pub(crate) is_exiting: bool,
     /// An answer of the cluster that is under way.
     answer: Option<(Need, Vec<FailedChange>)>,
 }
 
-struct Fleet {
+pub(crate) struct Fleet {
     bug: Option<Bug>,
     policy: Policy,
-    now: Instant,
-    instances: Vec<Instance>,
+    pub(crate) now: Instant,
+    pub(crate) instances: Vec<Instance>,
     /// The value after each change. Odd ones are fatal.
-    values: Vec<u64>,
+    pub(crate) values: Vec<u64>,
     /// For each turn, its holder and those who wait.
     queues: Vec<VecDeque<usize>>,
     failures: Vec<FailedChange>,
@@ -45,16 +45,39 @@ struct Fleet {
     victims: BTreeMap<(usize, usize), u32>,
 }
 
+pub(crate) const STEP: Duration = Duration::from_millis(50);
+
 fn version(instance: usize, change: usize) -> Version {
     [(0, change as u64), (1 + instance as u64, 0)].into()
 }
 
-fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {
+pub(crate) fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {
     holds.then_some(()).ok_or(invariant)
 }
 
 impl Fleet {
-    fn spawn(&self, n: usize, copy: Option<usize>) -> Instance {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let turns = 1 + rng.below(2);
+        let policy = Policy {
+            max_parallel: Some(turns),
+            min_healthy_time: Duration::from_secs(1),
+            falls_back: rng.chance(1, 2),
+        };
+        let mut fleet = Self {
+            bug: None,
+            policy,
+            now: Instant::now(),
+            instances: Vec::new(),
+            values: vec![0],
+            queues: vec![VecDeque::new(); turns as usize],
+            failures: Vec::new(),
+            victims: BTreeMap::new(),
+        };
+        fleet.instances = (0..2 + rng.below(4) as usize).map(|n| fleet.spawn(n, None)).collect();
+        fleet
+    }
+
+    pub(crate) fn spawn(&self, n: usize, copy: Option<usize>) -> Instance {
         let rollout = Rollout::new(n.to_string(), self.policy, copy.map(|it| version(n, it)));
         Instance {
             rollout,
@@ -67,7 +90,7 @@ impl Fleet {
     }
 
     /// One round of an instance. A fatal value ends its program before the next one.
-    fn deliver(&mut self, n: usize) -> Result<(), &'static str> {
+    pub(crate) fn deliver(&mut self, n: usize) -> Result<(), &'static str> {
         let (turn, it) = (n % self.queues.len(), &mut self.instances[n]);
         if it.is_exiting {
             return Ok(());
@@ -113,7 +136,7 @@ impl Fleet {
     }
 
     /// One request of an instance to the cluster, or its answer.
-    fn exchange(&mut self, n: usize) {
+    pub(crate) fn exchange(&mut self, n: usize) {
         let turn = n % self.queues.len();
         let (queue, it) = (&mut self.queues[turn], &mut self.instances[n]);
         if let Some((need, failures)) = it.answer.take() {
@@ -146,7 +169,7 @@ impl Fleet {
         it.answer = Some((need, early.unwrap_or_else(|| self.failures.clone())));
     }
 
-    fn end_session(&mut self, n: usize) {
+    pub(crate) fn end_session(&mut self, n: usize) {
         let (turn, it) = (n % self.queues.len(), &mut self.instances[n]);
         if let Need::Record(failure) = it.rollout.need() {
             self.victims.remove(&(turn, failure.version[&0] as usize));
@@ -157,7 +180,7 @@ impl Fleet {
     }
 
     fn step(&mut self, rng: &mut Rng, has_faults: bool) -> Result<(), &'static str> {
-        self.now += Duration::from_millis(50);
+        self.now += STEP;
         let n = rng.below(self.instances.len() as u64) as usize;
         match rng.below(if has_faults { 200 } else { 192 }) {
             0..80 => self.deliver(n)?,
@@ -182,25 +205,7 @@ impl Fleet {
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
     let mut rng = Rng::new(seed);
-    let turns = 1 + rng.below(2);
-    let policy = Policy {
-        max_parallel: Some(turns),
-        min_healthy_time: Duration::from_secs(1),
-        falls_back: rng.chance(1, 2),
-    };
-    let (queues, (instances, failures, victims)) =
-        (vec![VecDeque::new(); turns as usize], Default::default());
-    let mut fleet = Fleet {
-        bug,
-        policy,
-        now: Instant::now(),
-        instances,
-        values: vec![0],
-        queues,
-        failures,
-        victims,
-    };
-    fleet.instances = (0..2 + rng.below(4) as usize).map(|n| fleet.spawn(n, None)).collect();
+    let mut fleet = Fleet { bug, ..Fleet::new(&mut rng) };
     (0..1_000).try_for_each(|_| fleet.step(&mut rng, true))?;
     let last = 2 * rng.below(3);
     fleet.values.push(last);

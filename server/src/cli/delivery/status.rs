@@ -3,8 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use tokio::time::sleep;
 use tribune_base::duration;
+use tribune_client::ApiClient;
 use tribune_client::blocking::block_on;
+use tribune_delivery::deployment::Soak;
 use tribune_delivery::report::{self, Instance, Reports, State};
 
 use crate::cli::client::Client;
@@ -15,10 +18,10 @@ use crate::cli::terminal::{Failure, Terminal, Usage};
 /// List the instances that run with -report, or wait until all have the current keys
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Wait until all have applied the current keys. The exit code is 2 if one fails with them, or if the time is up.
+    /// Wait until all have applied the current keys, and have shown for 17s that they live. The exit code is 2 if one fails with them, or if the time is up.
     #[arg(long)]
     wait: bool,
-    /// How long to wait.
+    /// How long to wait, besides those 17s.
     #[arg(long, value_name = "duration", default_value = "5m", value_parser = duration::parse)]
     timeout: Duration,
     /// The fewest instances to wait for.
@@ -38,54 +41,81 @@ impl Status {
         }
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let (start, mut reports, mut is_whole) =
-            (Instant::now(), Reports::new(&client.api, &self.name), true);
-        loop {
-            let is_last = !self.wait || self.timeout <= start.elapsed();
-            let read = block_on(&client.runtime, reports.update(is_whole || is_last));
-            let all: Vec<_> = reports.all().collect();
-            is_whole = match read.map(|()| self.verdict(&all).is_some()) {
-                Ok(has_verdict) if is_last || has_verdict && is_whole => {
-                    return self.show(&all, terminal);
-                }
-                Ok(has_verdict) => has_verdict,
-                Err(error) if is_last || matches!(error, report::Failure::Refusal(_)) => {
-                    return Err(format!("Error reading the reports: {error}").into());
-                }
-                Err(_) => true,
-            };
-            std::thread::sleep(
-                Duration::from_millis(200).max(client.api.retry_after().min(self.timeout)),
-            );
-        }
-    }
-
-    /// `None` while waiting can change it.
-    fn verdict(&self, all: &[&Instance]) -> Option<Result<(), String>> {
-        if let Some(failed) = all.iter().find(|it| it.failure().is_some()) {
-            return Some(Err(format!("{} has failed with the current keys", failed.id)));
-        }
-        let is_done = self.instances <= all.len() && all.iter().all(|it| it.has_applied());
-        is_done.then_some(Ok(()))
-    }
-
-    fn show(&self, all: &[&Instance], terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let row = |it: &&Instance| {
+        let mut reports = Reports::new(&client.api, &self.name);
+        let outcome = if self.wait {
+            block_on(&client.runtime, self.wait_for(&mut reports, &client.api, terminal))
+        } else {
+            block_on(&client.runtime, reports.update(true)).map(Ok)
+        };
+        let outcome = outcome.map_err(|error| format!("Error reading the reports: {error}"))?;
+        let row = |it: &Instance| {
             let ((state, reason), index) = (state(it), it.report.index.to_string());
             [&it.id, state, &index, &it.report.version, reason].map(str::to_owned).to_vec()
         };
         let titles = ["Instance", "State", "Index", "Version", "Reason"];
-        terminal.line(table::titled(&titles, all.iter().map(row)));
-        if !self.wait {
-            return Ok(());
+        terminal.line(table::titled(&titles, reports.all().map(row)));
+        outcome.map_err(|it| Failure { code: 2, ..it.into() })
+    }
+
+    /// The inner error says why the instances do not have the keys.
+    async fn wait_for(
+        &self,
+        reports: &mut Reports,
+        api: &ApiClient,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<Result<(), String>, report::Failure> {
+        let (start, mut soak) = (Instant::now(), Soak::new(Duration::ZERO, report::EXPIRY));
+        let (mut is_whole, mut has_explained) = (true, false);
+        loop {
+            let read = async { reports.update(is_whole).await.and(report::leader(api).await) };
+            is_whole = match read.await {
+                Ok(leader) => match self.outcome(reports, &mut soak, &leader, start.elapsed()) {
+                    Some(outcome) if is_whole => return Ok(outcome),
+                    outcome => outcome.is_some(),
+                },
+                Err(report::Failure::Outage(_)) if start.elapsed() < self.timeout => {
+                    soak.reset();
+                    true
+                }
+                Err(error) => return Err(error),
+            };
+            if soak.since().is_some() && !std::mem::replace(&mut has_explained, true) {
+                let time = duration::format(report::EXPIRY);
+                terminal.note(format!("All have the keys. Watching for {time} whether they live"));
+            }
+            sleep(Duration::from_millis(200).max(api.retry_after().min(self.timeout))).await;
         }
-        let (done, wanted) =
-            (all.iter().filter(|it| it.has_applied()), self.instances.max(all.len()));
-        let late =
-            || Err(format!("The time is up: {} of {wanted} have the current keys", done.count()));
-        self.verdict(all).unwrap_or_else(late).map_err(|it| Failure { code: 2, ..it.into() })
+    }
+
+    /// `None` while waiting can change it.
+    fn outcome(
+        &self,
+        reports: &Reports,
+        soak: &mut Soak,
+        leader: &str,
+        now: Duration,
+    ) -> Option<Result<(), String>> {
+        if let Some(failed) = reports.all().find(|it| it.failure().is_some()) {
+            return Some(Err(format!("{} has failed with the current keys", failed.id)));
+        }
+        let done = reports.all().filter(|it| it.has_applied()).count();
+        let wanted = self.instances.max(reports.all().count());
+        if done < wanted {
+            soak.reset();
+        } else if soak.observe(reports.sessions(), leader, now) {
+            return Some(Ok(()));
+        }
+        match soak.since() {
+            Some(since) => (self.timeout.max(FIRST_READING_MAX) < since)
+                .then(|| Err("The time is up: instances keep ending".to_owned())),
+            None => (self.timeout <= now)
+                .then(|| Err(format!("The time is up: {done} of {wanted} have the current keys"))),
+        }
     }
 }
+
+/// Also with a shorter timeout, instances that have the keys from the start get their soak.
+const FIRST_READING_MAX: Duration = Duration::from_secs(10);
 
 /// The word for the state, and its reason.
 fn state(instance: &Instance) -> (&'static str, &str) {

@@ -1,20 +1,25 @@
 //! `tribune kv apply`
 
 mod plan;
+mod source;
 
 use std::path::PathBuf;
 
 use clap::Args;
+use tribune_client::ApiClient;
 use tribune_client::blocking::block_on;
 use tribune_client::text::one_line;
+use tribune_delivery::deployment::{Folder, Verdict};
 
 use super::change::Change;
 use super::transaction::{WriteError, Writer};
-use super::{directory, folder, list, verify};
+use super::verify::{self, Watch};
+use super::{Pair, folder, list};
 use crate::cli::client::Client;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 use plan::{Plan, Rules};
+use source::{Source, SourceOptions};
 
 /// Make a folder of keys equal to a directory, in one transaction
 #[derive(Args, Debug)]
@@ -31,6 +36,8 @@ pub(crate) struct Apply {
     /// Show the keys that change, without their values.
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    source: SourceOptions,
     #[command(flatten)]
     rules: Rules,
     #[command(flatten)]
@@ -55,9 +62,8 @@ impl Apply {
         }
         self.verification.check()?;
         let folder = folder(&self.prefix)?;
-        let files = directory::read(root).map_err(|it| refused(&[it]))?;
-        let wanted = self.rules.keys(root, files, &folder).map_err(|it| refused(&it))?;
-        if wanted.is_empty() {
+        let source = self.source.read(root, &folder).map_err(|it| refused(&it))?;
+        if source.keys.is_empty() {
             return Err(refused(&[format!("{} is empty", root.display())]));
         }
         let mut client = Client::new(&self.target, terminal)
@@ -65,31 +71,26 @@ impl Apply {
         // An old answer could hide a difference.
         client.api.shared.retain(|it| it.0 != "stale");
         let (stored, hides_some) = list(&client, &folder)?;
-        let Plan { changes, warnings, mut errors } = self.rules.plan(&wanted, stored, &folder);
-        errors.extend(
-            (hides_some && self.rules.prune)
-                .then(|| format!("-prune needs all keys of {folder}, but the token hides some")),
-        );
-        if !errors.is_empty() {
-            return Err(refused(&errors));
+        let mut plan = self.rules.plan(&source, stored, &folder);
+        if hides_some && self.rules.prune {
+            plan.errors
+                .push(format!("-prune needs all keys of {folder}, but the token hides some"));
         }
-        first(&warnings).for_each(|it| terminal.note(format!("Warning: {it}")));
-        self.show(&changes, terminal);
+        for warning in first(&plan.warnings).chain(first(&source.warnings)) {
+            terminal.note(format!("Warning: {warning}"));
+        }
+        if !plan.errors.is_empty() {
+            return Err(refused(&plan.errors));
+        }
+        self.show(&plan, terminal);
         if self.dry_run {
-            return if changes.is_empty() { Ok(()) } else { Err(Failure::silent(2)) };
+            return if plan.changes.is_empty() { Ok(()) } else { Err(Failure::silent(2)) };
         }
-        let keys = wanted.keys().map(|it| format!("{folder}{it}")).collect();
-        block_on(&client.runtime, async {
-            let watch = self
-                .verification
-                .begin(&client.api, keys, &changes, terminal)
-                .await
-                .map_err(|it| refused(&[it]))?;
-            self.write(&client, &folder, changes, watch, terminal).await
-        })
+        block_on(&client.runtime, self.deploy(&client.api, &source, &folder, plan, terminal))
     }
 
-    fn show(&self, changes: &[Change], terminal: &mut Terminal<'_>) {
+    fn show(&self, plan: &Plan, terminal: &mut Terminal<'_>) {
+        let Plan { changes, spared, .. } = plan;
         let verb = |it: &Change| match (&it.old, &it.new) {
             (None, _) => "create",
             (_, None) => "delete",
@@ -104,23 +105,40 @@ impl Apply {
         }
         let count =
             |name| format!("{} to {name}", changes.iter().filter(|it| verb(it) == name).count());
-        terminal.line(if changes.is_empty() {
+        let mut summary = if changes.is_empty() {
             "No changes".to_owned()
         } else {
             ["create", "change", "delete"].map(count).join(", ")
-        });
+        };
+        if *spared != 0 {
+            summary += &format!(", {spared} spared");
+        }
+        terminal.line(summary);
     }
 
-    async fn write(
+    /// Writes the changes, and does what the verdict asks for.
+    async fn deploy(
         &self,
-        client: &Client,
+        api: &ApiClient,
+        source: &Source,
         folder: &str,
-        mut changes: Vec<Change>,
-        watch: Option<verify::Watch>,
+        plan: Plan,
         terminal: &mut Terminal<'_>,
     ) -> Result<(), Failure> {
-        let mut writer = Writer::new(&client.api, folder, self.in_parts);
-        let cause = match (writer.write(&mut changes).await, writer.written) {
+        let Plan { mut changes, unchanged, .. } = plan;
+        if changes.is_empty() && self.verification.is_off() {
+            return Ok(());
+        }
+        let all_keys = source.keys.keys().map(|it| format!("{folder}{it}")).collect();
+        let written_at = unchanged.values().copied().max().unwrap_or_default();
+        let watch = Watch::begin(&self.verification, api, all_keys, &changes, written_at, terminal);
+        let watch = watch.await.map_err(|it| refused(&[it]))?;
+
+        let mut writer = Writer::new(api, folder, self.in_parts);
+        writer.unchanged.clone_from(&unchanged);
+        match (writer.write(&mut changes).await, writer.written) {
+            (Ok(()), 0) => {}
+            (Ok(()), _) => terminal.line("The changes are written"),
             (Err(WriteError::TooLarge(why)), _) => {
                 return Err(refused(&[format!(
                     "the changes exceed one transaction, and -in-parts allows several: {why}"
@@ -130,39 +148,63 @@ impl Apply {
                 return Err(format!("Error! Run the command again, because {error}").into());
             }
             (Err(error), 0) => return Err(refused(&[error.to_string()])),
-            (Err(error), _) => error.to_string(),
-            (Ok(()), written) => {
-                if written != 0 {
-                    terminal.line("The changes are written");
-                }
-                let Some(watch) = watch else { return Ok(()) };
-                let Err(cause) = watch.run(written != 0, terminal).await else {
-                    let confirmed = writer.confirm(&changes).await;
-                    confirmed.map_err(|it| {
-                        format!("Error! The changes are not verified, and not rolled back: {it}")
-                    })?;
-                    terminal.line("Success! The instances are well");
-                    return Ok(());
-                };
-                cause
+            (Err(error), written) => {
+                terminal.note(format!("Error! {error}"));
+                changes.truncate(written);
+                return Err(roll_back(Writer::new(api, folder, true), changes).await);
             }
-        };
-        terminal.note(format!("Error! {cause}"));
-        let mut inverse: Vec<_> =
-            changes.into_iter().take(writer.written).map(Change::inverse).collect();
-        let mut writer = Writer::new(&client.api, folder, true);
-        Err(match (writer.write(&mut inverse).await, writer.written) {
-            (Ok(()), 0) => Failure::new("This run has changed nothing, so nothing is rolled back"),
-            (Ok(()), _) => Failure { code: 2, ..Failure::new("The changes are rolled back") },
-            (Err(WriteError::Unknown(why)), _) => {
-                format!("The rollback is NOT confirmed, so the changes may still be there: {why}")
-                    .into()
+        }
+
+        let mut indexes = unchanged.clone();
+        indexes
+            .extend(changes.iter().filter_map(|it| Some((it.key.clone(), it.new.as_ref()?.index))));
+        let compare = |stored| self.compare(source, stored, folder);
+        match watch.run(folder, indexes, compare, terminal).await {
+            Verdict::Passed if self.verification.is_off() => Ok(()),
+            Verdict::Passed => {
+                terminal.line("Success! The instances are well");
+                Ok(())
             }
-            (Err(error), 0) => format!("The changes are NOT rolled back: {error}").into(),
-            (Err(error), count) => {
-                format!("Only {count} of {} changes are rolled back: {error}", inverse.len()).into()
+            Verdict::Unverified(cause) if changes.is_empty() => Err(format!(
+                "Error! {cause}\nThis run has changed nothing, so nothing is rolled back"
+            )
+            .into()),
+            Verdict::Unverified(cause) => {
+                Err(format!("Error! The changes are not verified, and not rolled back: {cause}")
+                    .into())
             }
-        })
+            Verdict::RollBack(cause) => {
+                terminal.note(format!("Error! {cause}"));
+                let mut writer = Writer::new(api, folder, true);
+                writer.unchanged = unchanged;
+                Err(roll_back(writer, changes).await)
+            }
+        }
+    }
+
+    fn compare(&self, source: &Source, stored: Vec<Pair>, folder: &str) -> Folder {
+        let indexes = stored.iter().map(|it| (it.key.clone(), it.modify_index)).collect();
+        let changes = self.rules.plan(source, stored, folder).changes.into_iter();
+        Folder {
+            indexes,
+            surplus: changes.filter(|it| it.new.is_none()).map(|it| it.key).collect(),
+        }
+    }
+}
+
+/// Restores the keys as they were before these changes.
+async fn roll_back(mut writer: Writer<'_>, changes: Vec<Change>) -> Failure {
+    let mut inverse: Vec<_> = changes.into_iter().map(Change::inverse).collect();
+    match (writer.write(&mut inverse).await, writer.written) {
+        (Ok(()), _) => Failure { code: 2, ..Failure::new("The changes are rolled back") },
+        (Err(WriteError::Unknown(why)), _) => {
+            format!("The rollback is NOT confirmed, so the changes may still be there: {why}")
+                .into()
+        }
+        (Err(error), 0) => format!("The changes are NOT rolled back: {error}").into(),
+        (Err(error), count) => {
+            format!("Only {count} of {} changes are rolled back: {error}", inverse.len()).into()
+        }
     }
 }
 

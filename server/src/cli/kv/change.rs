@@ -4,25 +4,29 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use similar::TextDiff;
+use tribune_api::syntax;
 
 use super::Pair;
 
 /// `None` stands for a key that does not exist.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Change {
-    pub(super) key: String,
-    pub(super) old: Option<Row>,
-    pub(super) new: Option<Row>,
+pub(crate) struct Change {
+    pub(crate) key: String,
+    pub(crate) old: Option<Row>,
+    pub(crate) new: Option<Row>,
 }
 
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(from = "Pair")]
-pub(super) struct Row {
-    pub(super) value: Vec<u8>,
-    pub(super) flags: u64,
+pub(crate) struct Row {
+    pub(crate) value: Vec<u8>,
+    pub(crate) flags: u64,
     /// Zero: it is not written yet.
-    pub(super) index: u64,
+    pub(crate) index: u64,
+    /// Whether the key has changed since it was created. A deployment creates a feature flag anew, so for a flag this
+    /// means that a person or another program has changed it.
+    pub(crate) is_edited: bool,
 }
 
 /// After this time, the comparison of two values no longer searches for the shortest difference.
@@ -30,17 +34,44 @@ const COMPARE_MAX: Duration = Duration::from_secs(1);
 
 impl From<Pair> for Row {
     fn from(pair: Pair) -> Self {
-        Self { value: pair.value(), flags: pair.flags, index: pair.modify_index }
+        let is_edited = pair.create_index != pair.modify_index;
+        Self { value: pair.value(), flags: pair.flags, index: pair.modify_index, is_edited }
     }
 }
 
+/// Why a deployment spares a feature flag that was turned off.
+pub(crate) const TURNED_OFF: &str =
+    "it was turned off. Turn it on in the web interface, or add -turn-on";
+
 impl Change {
-    pub(super) fn inverse(self) -> Self {
+    /// The change with which a deployment gives a key a value. The key keeps its number `Flags`.
+    pub(crate) fn deploying(key: String, old: Option<Row>, value: Vec<u8>) -> Self {
+        let mut change = Self { key, old, new: None };
+        // A flag that stays off also stays one that was turned off.
+        let is_edited = change.was_turned_off() && syntax::is_flag_off(&change.key, &value);
+        let flags = change.old.as_ref().map_or(0, |it| it.flags);
+        change.new = Some(Row { value, flags, index: 0, is_edited });
+        change
+    }
+
+    /// Whether it turns on or deletes a feature flag that was turned off after its deployment.
+    pub(crate) fn undoes_kill_switch(&self) -> bool {
+        self.was_turned_off()
+            && !self.new.as_ref().is_some_and(|it| syntax::is_flag_off(&self.key, &it.value))
+    }
+
+    fn was_turned_off(&self) -> bool {
+        self.old
+            .as_ref()
+            .is_some_and(|it| it.is_edited && syntax::is_flag_off(&self.key, &it.value))
+    }
+
+    pub(crate) fn inverse(self) -> Self {
         Self { key: self.key, old: self.new, new: self.old }
     }
 
     /// The change in the format of `diff -u`.
-    pub(super) fn unified(&self) -> String {
+    pub(crate) fn unified(&self) -> String {
         let sides = [self.old.as_ref(), self.new.as_ref()];
         let [old, new] = sides.map(|it| match it {
             None => "absent".to_owned(),

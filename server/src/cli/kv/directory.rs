@@ -1,18 +1,49 @@
 //! A directory with one file for each key.
 
+mod git;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use tribune_client::describe;
+
+use git::Checkout;
 
 /// The content of each file by its path below the directory.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
-/// What git, editors and file managers leave in a directory.
-const IGNORED: [&str; 13] = [
+/// What a directory holds.
+#[derive(Default)]
+pub(super) struct Directory {
+    pub(super) files: Files,
+    /// The paths of the files that [`Exclusions`] match.
+    pub(super) excluded: Vec<String>,
+    /// The paths of the folders without any file, each with a final slash.
+    pub(super) empty_folders: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The patterns of `-exclude`, after those for backups.
+pub(super) struct Exclusions(Gitignore);
+
+/// Why a path is excluded.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Exclusion {
+    Backup,
+    Requested,
+}
+
+/// What merges, patches and people leave beside a file. Unlike the names in [`IGNORED`], a key may well have such a name.
+const BACKUPS: [&str; 3] = ["*.bak", "*.orig", "*.rej"];
+
+/// What version control, editors and file managers leave in a directory.
+const IGNORED: [&str; 20] = [
     ".DS_Store",
+    ".bzr",
+    ".circleci",
     ".editorconfig",
     ".git",
     ".gitattributes",
@@ -21,7 +52,12 @@ const IGNORED: [&str; 13] = [
     ".gitkeep",
     ".gitlab-ci.yml",
     ".gitmodules",
+    ".hg",
+    ".hgignore",
+    ".hgtags",
     ".idea",
+    ".jj",
+    ".svn",
     ".vscode",
     "Thumbs.db",
     "desktop.ini",
@@ -57,45 +93,114 @@ pub(super) fn obstacle<T>(name: &str, all: &BTreeMap<String, T>) -> Option<&'sta
     {
         Some("no file can have this name")
     } else if name.split('/').any(is_ignored) {
-        Some("`kv apply` skips this name, because git or editors use it")
+        Some("`kv apply` skips this name, because version control or editors use it")
     } else {
         inner.any(|it| !it.ends_with('/')).then_some("a folder has the same name")
     }
 }
 
-pub(super) fn read(root: &Path) -> Result<Files, String> {
+impl Exclusions {
+    /// The patterns are those of `.gitignore`.
+    pub(super) fn new(patterns: &[String]) -> Result<Self, String> {
+        let mut builder = GitignoreBuilder::new(".");
+        let failed = |error: ignore::Error| format!("-exclude: {error}");
+        for pattern in BACKUPS.into_iter().chain(patterns.iter().map(String::as_str)) {
+            builder.add_line(None, pattern).map_err(failed)?;
+        }
+        builder.build().map(Self).map_err(failed)
+    }
+
+    /// `name` is a path below the directory, or a key below the folder.
+    pub(super) fn find(&self, name: &str, is_folder: bool) -> Option<Exclusion> {
+        // A key can begin with slashes, and the library takes only relative paths.
+        let relative = name.split('/').filter(|it| !["", "."].contains(it)).collect::<PathBuf>();
+        let found = self.0.matched_path_or_any_parents(relative, is_folder);
+        let pattern = found.inner().filter(|it| !it.is_whitelist())?.original();
+        Some(if BACKUPS.contains(&pattern) { Exclusion::Backup } else { Exclusion::Requested })
+    }
+}
+
+pub(super) fn read(root: &Path, exclusions: &Exclusions) -> Result<Directory, String> {
     let real = root.canonicalize().map_err(|it| failed(root, &it))?;
-    let mut walk = Walk { root, open: vec![real], files: Files::new(), len: 0, entries: 0 };
-    walk.folder("")?;
-    Ok(walk.files)
+    let mut walk = Walk {
+        root,
+        exclusions,
+        checkout: Checkout::around(&real),
+        open: vec![real],
+        found: Directory::default(),
+        len: 0,
+        entries: 0,
+    };
+    walk.folder("", false)?;
+    Ok(walk.found)
 }
 
 struct Walk<'a> {
     root: &'a Path,
+    exclusions: &'a Exclusions,
+    checkout: Checkout,
     /// The real paths of the root, and of the folders that are being read.
     open: Vec<PathBuf>,
-    files: Files,
+    found: Directory,
     len: u64,
     entries: usize,
 }
 
 impl Walk<'_> {
-    /// `folder` is empty or ends with a slash.
-    fn folder(&mut self, folder: &str) -> Result<(), String> {
-        let path = self.root.join(folder);
+    /// `folder` is empty or ends with a slash. `git_ignores`: git ignores all of it.
+    fn folder(&mut self, folder: &str, git_ignores: bool) -> Result<(), String> {
+        let (path, in_checkout) = (self.root.join(folder), self.open[0].join(folder));
         let entries = fs::read_dir(&path)
             .and_then(Iterator::collect::<io::Result<Vec<_>>>)
             .map_err(|it| failed(&path, &it))?;
-        for entry in entries.iter().filter(|it| !is_ignored(&it.file_name().to_string_lossy())) {
-            if let Some((name, real)) =
-                self.entry(folder, entry).map_err(|it| failed(&entry.path(), &it))?
-            {
-                self.open.push(real);
-                self.folder(&(name + "/"))?;
-                self.open.pop();
+        if self.checkout.is_submodule(&in_checkout)
+            && entries.iter().all(|it| it.file_name() == ".git")
+        {
+            return Err(format!(
+                "{}: the submodule is not checked out: run `git submodule update --init`, or add -exclude",
+                path.display()
+            ));
+        }
+        self.checkout.enter(&in_checkout);
+        let count = self.found.files.len();
+        for entry in &entries {
+            let own = entry.file_name().to_string_lossy().into_owned();
+            let is_folder = entry.path().is_dir();
+            if is_ignored(&own) || self.excludes(format!("{folder}{own}"), is_folder) {
+                continue;
+            }
+            let git_ignores =
+                git_ignores || self.checkout.ignores(&in_checkout.join(own), is_folder);
+            match self.entry(folder, entry).map_err(|it| failed(&entry.path(), &it))? {
+                Some((name, real)) => {
+                    self.open.push(real);
+                    self.folder(&(name + "/"), git_ignores)?;
+                    self.open.pop();
+                }
+                None if git_ignores => self.found.warnings.push(format!(
+                    "{}: git ignores this file, but it is applied unless you add -exclude",
+                    entry.path().display()
+                )),
+                None => {}
             }
         }
+        self.checkout.leave();
+        if count == self.found.files.len() {
+            self.found.empty_folders.push(folder.to_owned());
+        }
         Ok(())
+    }
+
+    fn excludes(&mut self, name: String, is_folder: bool) -> bool {
+        let Some(exclusion) = self.exclusions.find(&name, is_folder) else { return false };
+        if exclusion == Exclusion::Backup {
+            let path = self.root.join(&name);
+            self.found.warnings.push(format!("{}: skipped as a backup", path.display()));
+        }
+        if !is_folder {
+            self.found.excluded.push(name);
+        }
+        true
     }
 
     /// Reads a file, or returns the name and the real path of a folder.
@@ -128,7 +233,7 @@ impl Walk<'_> {
         if LEN_MAX < self.len {
             return refuse("the files take more than 256 MiB");
         }
-        File::open(real)?.read_to_end(self.files.entry(name).or_default())?;
+        File::open(real)?.read_to_end(self.found.files.entry(name).or_default())?;
         Ok(None)
     }
 }

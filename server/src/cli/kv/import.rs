@@ -59,7 +59,7 @@ impl Import {
             let key = self.renamed(&key)?;
             let value = json::base64_decode(&value)
                 .map_err(|error| format!("Error base 64 decoding value for key {key}: {error}"))?;
-            Ok::<_, String>((key, Row { value, flags, index: 0 }))
+            Ok::<_, String>((key, Row { value, flags, index: 0, is_edited: false }))
         };
         let rows = entries.into_iter().map(decoded).collect::<Result<Vec<_>, _>>()?;
         if 1 < rows.len() && write_together(&client, &rows, terminal)? {

@@ -1,7 +1,7 @@
 //! `tribune kv`: keys and values.
 
 mod apply;
-mod change;
+pub(super) mod change;
 mod delete;
 mod directory;
 mod export;
@@ -10,7 +10,7 @@ mod history;
 mod import;
 mod put;
 mod replication;
-mod transaction;
+pub(super) mod transaction;
 mod verify;
 
 use clap::Subcommand;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_api::syntax;
 use tribune_base::json::base64;
 use tribune_client::retry::Retry;
 use tribune_client::{ApiClient, Reply, RequestError};
@@ -15,7 +16,7 @@ use super::path;
 
 /// Why changes are not written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WriteError {
+pub(crate) enum WriteError {
     #[error("another writer has changed {}", tribune_api::diagnosis::list(.0))]
     Conflict(Vec<String>),
     #[error("{0}")]
@@ -26,17 +27,22 @@ pub(super) enum WriteError {
     Unknown(String),
 }
 
-pub(super) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     api: &'a ApiClient,
     folder: &'a str,
     /// Whether changes that exceed a transaction may be divided.
     in_parts: bool,
+    /// Other keys that must still have these indexes.
+    pub(super) unchanged: BTreeMap<String, u64>,
     /// How many of the first changes are written.
-    pub(super) written: usize,
+    pub(crate) written: usize,
 }
 
 /// How long a write is repeated while the agent or the servers fail.
 const RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// More unchanged keys than these do not fit into a transaction.
+const UNCHANGED_MAX: usize = 5_000;
 
 /// Sends a transaction of keys.
 pub(super) async fn send(
@@ -64,44 +70,58 @@ pub(super) fn reason(reply: &Reply) -> String {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) const fn new(api: &'a ApiClient, folder: &'a str, in_parts: bool) -> Self {
-        Self { api, folder, in_parts, written: 0 }
+    pub(crate) const fn new(api: &'a ApiClient, folder: &'a str, in_parts: bool) -> Self {
+        Self { api, folder, in_parts, unchanged: BTreeMap::new(), written: 0 }
     }
 
     /// Writes the changes, and gives each new row its index.
-    pub(super) async fn write(&mut self, changes: &mut [Change]) -> Result<(), WriteError> {
-        let mut len = changes.len();
+    pub(crate) async fn write(&mut self, changes: &mut [Change]) -> Result<(), WriteError> {
+        let (mut len, mut is_checked) = (changes.len(), false);
+        if UNCHANGED_MAX < self.unchanged.len() && len != 0 {
+            self.check_by_reading(changes).await?;
+            is_checked = true;
+        }
         while self.written < changes.len() {
             let rest = &mut changes[self.written..];
             len = len.min(rest.len());
             match self.commit(&mut rest[..len]).await {
                 Ok(()) => (self.written, len) = (self.written + len, len + len.div_ceil(4)),
+                Err(WriteError::TooLarge(_)) if !is_checked => {
+                    self.check_by_reading(changes).await?;
+                    is_checked = true;
+                }
                 Err(WriteError::TooLarge(why)) if len == 1 => {
                     return Err(WriteError::Refused(format!("{}: {why}", rest[0].key)));
                 }
-                Err(WriteError::TooLarge(_)) if self.in_parts => {
-                    // A conflict should show before the first part is written.
-                    if len == changes.len() {
-                        check_unchanged(
-                            changes,
-                            &self
-                                .stored()
-                                .await
-                                .map_err(|it| WriteError::Refused(it.to_string()))?,
-                        )?;
-                    }
-                    len /= 2;
-                }
+                Err(WriteError::TooLarge(_)) if self.in_parts => len /= 2,
                 Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
-    /// Checks that the keys still have the values that were written.
-    pub(super) async fn confirm(&self, changes: &[Change]) -> Result<(), WriteError> {
+    /// Takes the place of the conditions that do not fit into a transaction. A conflict should also show before the first of
+    /// several parts is written.
+    async fn check_by_reading(&mut self, changes: &[Change]) -> Result<(), WriteError> {
         let stored = self.stored().await.map_err(|it| WriteError::Refused(it.to_string()))?;
-        conflict(changes.iter().filter(|it| !it.is_in(&stored)).collect())
+        self.check_conditions(changes, &stored)?;
+        self.unchanged.clear();
+        Ok(())
+    }
+
+    fn check_conditions(
+        &self,
+        changes: &[Change],
+        stored: &BTreeMap<String, Row>,
+    ) -> Result<(), WriteError> {
+        let changed = changes.iter().map(|it| (&it.key, it.condition()));
+        let mut edited = Vec::new();
+        for (key, index) in changed.chain(self.unchanged.iter().map(|it| (it.0, *it.1))) {
+            if stored.get(key).map_or(0, |it| it.index) != index {
+                edited.push(key.clone());
+            }
+        }
+        if edited.is_empty() { Ok(()) } else { Err(WriteError::Conflict(edited)) }
     }
 
     /// The conditions make it safe to repeat a write whose answer is lost.
@@ -138,7 +158,12 @@ impl<'a> Writer<'a> {
         changes: &mut [Change],
         is_repeated: bool,
     ) -> Result<Result<(), WriteError>, RequestError> {
-        let mut reply = send(self.api, changes.iter().map(Change::operation)).await?;
+        let checks = self
+            .unchanged
+            .iter()
+            .map(|(key, index)| json!({ "Verb": "check-index", "Key": key, "Index": index }));
+        let operations = changes.iter().flat_map(Change::operations).chain(checks);
+        let mut reply = send(self.api, operations).await?;
         if reply.status == 200 {
             let answer: Value = reply.json()?;
             for (n, row) in changes.iter_mut().filter_map(|it| it.new.as_mut()).enumerate() {
@@ -148,7 +173,9 @@ impl<'a> Writer<'a> {
             return Ok(Ok(()));
         }
         // The longest values fit only without base64.
-        if let (413, [change @ Change { key, new: Some(row), .. }]) = (reply.status, &*changes) {
+        if let (413, [change @ Change { key, new: Some(row), .. }]) = (reply.status, &*changes)
+            && self.unchanged.is_empty()
+        {
             let query =
                 [("cas", &*change.condition().to_string()), ("flags", &row.flags.to_string())];
             reply = self
@@ -167,25 +194,15 @@ impl<'a> Writer<'a> {
             changes.iter_mut().for_each(|it| it.new = stored.get(&it.key).cloned());
             return Ok(Ok(()));
         }
-        Ok(check_unchanged(changes, &stored)
+        Ok(self
+            .check_conditions(changes, &stored)
             .and_then(|()| Err(WriteError::Refused(reason(&reply)))))
     }
 
-    async fn stored(&self) -> Result<BTreeMap<String, Row>, RequestError> {
+    pub(crate) async fn stored(&self) -> Result<BTreeMap<String, Row>, RequestError> {
         let pairs = self.api.read_keys(self.folder, &[("recurse", "")]).await?.1;
         Ok(pairs.into_iter().map(|it| (it.key.clone(), it.into())).collect())
     }
-}
-
-fn check_unchanged(changes: &[Change], stored: &BTreeMap<String, Row>) -> Result<(), WriteError> {
-    let edited =
-        changes.iter().filter(|it| stored.get(&it.key).map_or(0, |it| it.index) != it.condition());
-    conflict(edited.collect())
-}
-
-fn conflict(edited: Vec<&Change>) -> Result<(), WriteError> {
-    let keys: Vec<_> = edited.into_iter().map(|it| it.key.clone()).collect();
-    if keys.is_empty() { Ok(()) } else { Err(WriteError::Conflict(keys)) }
 }
 
 impl Change {
@@ -197,12 +214,16 @@ impl Change {
         self.old.as_ref().map_or(0, |it| it.index)
     }
 
-    fn operation(&self) -> Value {
-        let mut operation = match &self.new {
-            Some(row) => operation("cas", &self.key, row),
-            None => json!({ "Verb": "delete-cas", "Key": self.key }),
-        };
-        operation["Index"] = self.condition().into();
-        operation
+    fn operations(&self) -> Vec<Value> {
+        let delete = json!({ "Verb": "delete-cas", "Key": self.key, "Index": self.condition() });
+        let Some(row) = &self.new else { return vec![delete] };
+        let mut set = operation("cas", &self.key, row);
+        if self.old.is_some() && syntax::is_flag(&self.key) && !row.is_edited {
+            // The flag is created anew, so that the next deployment can tell whether it was edited.
+            set["Index"] = 0.into();
+            return vec![delete, set];
+        }
+        set["Index"] = self.condition().into();
+        vec![set]
     }
 }

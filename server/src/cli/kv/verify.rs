@@ -1,18 +1,25 @@
-//! Watches reports and health after `tribune kv apply` has written. [`Verification`] decides.
+//! Reads reports, health and the folder after `tribune kv apply` has written. [`Deployment`] decides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::Value;
+use tokio::time::sleep;
 use tribune_base::duration;
+use tribune_base::json::items;
 use tribune_client::ApiClient;
+use tribune_client::follow::BlockingQuery;
 use tribune_client::rows::{Rows, Update};
 use tribune_client::supervisor::signals::{ENDING, Signals};
-use tribune_delivery::report::{Failure, Reports, State};
-use tribune_delivery::verify::{Census, Timing, Verification};
+use tribune_delivery::deployment::{
+    Condition, Deployment, Folder, Member, Observation, Policy, Reads, Subject, Timing, Verdict,
+};
+use tribune_delivery::report::{self, Failure, Instance, Reports};
 
 use super::change::Change;
+use super::{Pair, path};
 use crate::cli::terminal::Terminal;
 
 #[derive(Args, Debug)]
@@ -23,7 +30,10 @@ pub(super) struct Options {
     /// Roll back if this service loses a healthy instance. May be repeated.
     #[arg(long, value_name = "name")]
     service: Vec<String>,
-    /// How long all must be well. The default is 1m with -service, and 0s otherwise.
+    /// The fewest instances that each -verify and -service needs.
+    #[arg(long, value_name = "number", default_value_t = 1)]
+    instances: usize,
+    /// How long all must be well. The default is 1m with -service, and 0s otherwise. With -verify, 17s follow.
     #[arg(long, value_name = "duration", value_parser = duration::parse)]
     soak: Option<Duration>,
     /// How long an instance may be missing or unhealthy, as during its restart.
@@ -35,19 +45,26 @@ pub(super) struct Options {
 }
 
 pub(super) struct Watch {
-    subjects: Subjects,
-    timing: Timing,
-    signals: Signals,
+    deployment: Deployment,
+    observer: Observer,
+    /// `None`: there is nothing to verify, so a signal ends the process.
+    signals: Option<Signals>,
 }
 
-struct Subjects {
-    /// The keys that change. Instances that read none of them do not count.
-    keys: BTreeSet<String>,
-    applications: Vec<(String, Reports)>,
-    /// Each with its passing instances.
-    services: Vec<(String, Rows, BTreeSet<String>)>,
-    /// The count before the write.
-    before: Vec<Census>,
+/// Reads the instances.
+struct Observer {
+    api: ApiClient,
+    /// The keys of the directory.
+    all_keys: BTreeSet<String>,
+    changed_keys: BTreeSet<String>,
+    applications: Vec<Reports>,
+    services: Vec<Service>,
+}
+
+struct Service {
+    rows: Rows,
+    /// By their ids.
+    members: BTreeMap<String, Member>,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -55,182 +72,198 @@ const INTERVAL: Duration = Duration::from_millis(250);
 impl Options {
     pub(super) fn check(&self) -> Result<(), String> {
         if self.verify.iter().chain(&self.service).any(String::is_empty)
-            || self.soak.is_some() && self.is_off()
+            || (self.soak.is_some() || self.instances != 1) && self.is_off()
         {
             return Err("Error! A verification needs a name after -verify or -service".to_owned());
         }
         Ok(())
     }
 
-    const fn is_off(&self) -> bool {
+    pub(super) const fn is_off(&self) -> bool {
         self.verify.is_empty() && self.service.is_empty()
     }
 
-    /// Counts the instances before the write. From here on, a signal ends the verification instead of the process.
-    pub(super) async fn begin(
-        &self,
-        api: &ApiClient,
-        in_directory: BTreeSet<String>,
-        changes: &[Change],
-        terminal: &mut Terminal<'_>,
-    ) -> Result<Option<Watch>, String> {
-        if self.is_off() {
-            return Ok(None);
-        }
-        let applications =
-            self.verify.iter().map(|it| (it.clone(), Reports::new(api, it))).collect();
-        let services = self
-            .service
-            .iter()
-            .map(|it| (it.clone(), Rows::health(api, it), BTreeSet::new()))
-            .collect();
-        // Without changes, the command verifies what an earlier run has written.
-        let keys = if changes.is_empty() {
-            in_directory.clone()
-        } else {
-            changes.iter().map(|it| it.key.clone()).collect()
-        };
-        let mut subjects = Subjects { keys, applications, services, before: Vec::new() };
-        subjects.before =
-            subjects.count(true).await.map_err(|it| format!("cannot read the instances: {it}"))?;
-        for ((name, reports), census) in subjects.applications.iter().zip(&subjects.before) {
-            if !reports.all().any(|it| reports.runs(it)) {
-                return Err(format!("no instance runs with -report={name}"));
-            } else if census.present.is_empty() {
-                if !reports.all().any(|it| it.reads_any(&in_directory)) {
-                    return Err(format!(
-                        "no instance of {name} reads any of these keys: check -prefix"
-                    ));
-                }
-                terminal.note(format!("Warning: no instance of {name} reads the keys that change"));
-            }
-        }
-        if let Some((name, ..)) = subjects.services.iter().find(|it| it.2.is_empty()) {
-            return Err(format!("no instance of the service {name} passes its checks"));
-        }
+    fn policy(&self, unchanged_since: Option<u64>) -> Policy {
         let usual = Duration::from_mins(u64::from(!self.service.is_empty()));
-        let timing =
-            Timing { soak: self.soak.unwrap_or(usual), grace: self.grace, timeout: self.timeout };
-        let signals = Signals::new([]).map_err(|it| format!("cannot handle signals: {it}"))?;
-        Ok(Some(Watch { subjects, timing, signals }))
+        let soak = self.soak.unwrap_or(usual);
+        Policy {
+            timing: Timing { soak, grace: self.grace, timeout: self.timeout },
+            report_expiry: if self.verify.is_empty() { Duration::ZERO } else { report::EXPIRY },
+            instances_min: self.instances,
+            unchanged_since,
+        }
     }
 }
 
 impl Watch {
-    /// Shows the progress until there is a verdict.
-    pub(super) async fn run(
-        self,
-        has_changes: bool,
+    /// Reads the instances before the write. From here on, a signal ends the verification instead of the process.
+    /// `written_at` is the newest index of the keys that have their values already.
+    pub(super) async fn begin(
+        options: &Options,
+        api: &ApiClient,
+        all_keys: BTreeSet<String>,
+        changes: &[Change],
+        written_at: u64,
         terminal: &mut Terminal<'_>,
-    ) -> Result<(), String> {
-        let Self { mut subjects, mut timing, mut signals } = self;
-        timing.soak *= u32::from(has_changes);
-        let (mut verification, start) =
-            (Verification::new(timing, &subjects.before), Instant::now());
-        let (mut is_whole, mut shown) = (true, String::new());
+    ) -> Result<Self, String> {
+        let service =
+            |it: &String| Service { rows: Rows::health(api, it), members: BTreeMap::new() };
+        let mut observer = Observer {
+            api: api.clone(),
+            all_keys,
+            changed_keys: changes.iter().map(|it| it.key.clone()).collect(),
+            applications: options.verify.iter().map(|it| Reports::new(api, it)).collect(),
+            services: options.service.iter().map(service).collect(),
+        };
+        let groups = observer.groups(true).await.map_err(|it| it.to_string())?;
+        let applications = options.verify.iter().cloned().map(Subject::Application);
+        let subjects = applications.chain(options.service.iter().cloned().map(Subject::Service));
+        let policy = options.policy(changes.is_empty().then_some(written_at));
+        let deployment = Deployment::new(policy, subjects.zip(groups).collect())?;
+        let signals = (!options.is_off()).then(|| Signals::new([])).transpose();
+        let signals = signals.map_err(|it| format!("cannot handle signals: {it}"))?;
+        let mut watch = Self { deployment, observer, signals };
+        watch.warn(terminal);
+        Ok(watch)
+    }
+
+    /// Shows the progress until there is a verdict. `indexes` has the keys of the directory as the write has left them.
+    pub(super) async fn run(
+        mut self,
+        folder: &str,
+        indexes: BTreeMap<String, u64>,
+        compare: impl Fn(Vec<Pair>) -> Folder,
+        terminal: &mut Terminal<'_>,
+    ) -> Verdict {
+        self.deployment.on_written(indexes);
+        let (start, mut pause, mut shown) = (Instant::now(), Duration::ZERO, String::new());
         loop {
-            let counted = tokio::select! {
-                biased;
-                _ = signals.next_of(&ENDING) => return Err("the verification was interrupted".to_owned()),
-                it = async { tokio::time::sleep(INTERVAL).await; subjects.count(is_whole).await } => it,
-            };
-            let is_refused = matches!(counted, Err(Failure::Refusal(_)));
-            let counted = counted.map_err(|it| format!("cannot read the instances: {it}"));
-            let verdict =
-                verification.observe(counted.as_deref().map_err(String::as_str), start.elapsed());
-            let mut progress = match &counted {
-                Ok(all) => subjects.describe(all),
-                Err(error) if is_refused => return Err(error.clone()),
-                Err(error) => error.clone(),
-            };
-            if verification.is_soaking() && !timing.soak.is_zero() {
-                progress += &format!("; watching for {}", duration::format(timing.soak));
-            }
-            if std::mem::replace(&mut shown, progress) != shown {
-                terminal.item(format!("{:>4}s  {shown}", start.elapsed().as_secs()));
-            }
-            match verdict {
-                Some(verdict) if is_whole => {
-                    return verdict;
+            let is_whole = self.deployment.needs_whole();
+            let reading = async {
+                sleep(pause).await;
+                let mut seen = self.observer.observe(is_whole).await?;
+                if is_whole {
+                    seen.folder = Some(compare(self.observer.keys(folder).await?));
                 }
-                _ => is_whole = verdict.is_some() || counted.is_err(),
+                Ok(seen)
+            };
+            let seen = tokio::select! {
+                biased;
+                () = interruption(self.signals.as_mut()) => return self.deployment.on_interrupt(),
+                seen = reading => seen,
+            };
+            let now = start.elapsed();
+            let (verdict, progress) = match seen {
+                Ok(seen) => (self.deployment.observe(&seen, now), self.deployment.progress()),
+                Err(error) => (self.deployment.on_error(&error, now), error.to_string()),
+            };
+            self.warn(terminal);
+            if progress != shown && !progress.is_empty() {
+                terminal.item(format!("{:>4}s  {progress}", now.as_secs()));
+                shown = progress;
             }
+            if let Some(verdict) = verdict {
+                return verdict;
+            }
+            pause = INTERVAL.max(self.observer.api.retry_after());
+        }
+    }
+
+    fn warn(&mut self, terminal: &mut Terminal<'_>) {
+        for warning in self.deployment.take_warnings() {
+            terminal.note(format!("Warning: {}", tribune_client::text::one_line(&warning)));
         }
     }
 }
 
-impl Subjects {
-    /// The applications, and then the services.
-    async fn count(&mut self, is_whole: bool) -> Result<Vec<Census>, Failure> {
-        let mut all = Vec::new();
-        for (_, reports) in &mut self.applications {
-            reports.update(is_whole).await?;
-            let concerned: Vec<_> = reports.all().filter(|it| it.reads_any(&self.keys)).collect();
-            let earlier = self
-                .before
-                .get(all.len())
-                .into_iter()
-                .flat_map(|it| &it.present)
-                .filter_map(|it| reports.get(it));
-            let failure = concerned
-                .iter()
-                .copied()
-                .chain(earlier)
-                .find_map(|it| Some(format!("{} has failed: {}", it.id, it.failure()?)));
-            let running = concerned.iter().filter(|it| reports.runs(it));
-            let unfinished = running.clone().filter(|it| !it.has_applied()).count();
-            all.push(Census {
-                present: running.map(|it| it.id.clone()).collect(),
-                unfinished,
-                failure,
-            });
+async fn interruption(signals: Option<&mut Signals>) {
+    match signals {
+        Some(signals) => _ = signals.next_of(&ENDING).await,
+        None => pending().await,
+    }
+}
+
+impl Observer {
+    async fn observe(&mut self, is_whole: bool) -> Result<Observation, Failure> {
+        let mut seen =
+            Observation { groups: self.groups(is_whole).await?, ..Observation::default() };
+        if !self.applications.is_empty() {
+            let leader = report::leader(&self.api).await;
+            seen.leader = leader.map_err(|it| reading("the leader", it))?;
         }
-        for (_, rows, passing) in &mut self.services {
-            let Update::<Value> { is_whole, changes } = rows.next(is_whole).await?;
-            if is_whole {
-                passing.clear();
-            }
-            for (row, exists) in changes {
-                let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
-                    .map(|it| it.as_str().unwrap_or_default())
-                    .join(" on ");
-                let passes = exists
-                    && row["Checks"]
-                        .as_array()
-                        .into_iter()
-                        .flatten()
-                        .all(|it| it["Status"] == "passing");
-                _ = if passes { passing.insert(id) } else { passing.remove(&id) };
-            }
-            all.push(Census { present: passing.clone(), ..Census::default() });
-        }
-        Ok(all)
+        Ok(seen)
     }
 
-    fn describe(&self, all: &[Census]) -> String {
-        let applications = self.applications.iter().map(|it| (&it.0, "applied"));
-        let names = applications.chain(self.services.iter().map(|it| (&it.0, "passing")));
-        let counts =
-            names.zip(all.iter().zip(&self.before)).map(|((name, word), (now, before))| {
-                let (done, total) = (
-                    now.present.len() - now.unfinished,
-                    now.present.len().max(before.present.len()),
-                );
-                format!("{name}: {done} of {total} {word}")
-            });
-        let waiting =
-            self.applications.iter().flat_map(|it| it.1.all()).filter(|it| it.is_current).find_map(
-                |it| {
-                    if let State::Waiting(why) = &it.report.state {
-                        Some(format!("{} waits: {why}", it.id))
-                    } else {
-                        None
-                    }
-                },
-            );
-        counts
-            .chain(waiting.filter(|_| all.iter().all(|it| it.failure.is_none())))
-            .collect::<Vec<_>>()
-            .join("; ")
+    /// The applications, and then the services.
+    async fn groups(&mut self, is_whole: bool) -> Result<Vec<Vec<Member>>, Failure> {
+        let Self { all_keys, changed_keys, applications, services, .. } = self;
+        let reads = |instance: &Instance| {
+            if instance.reads_any(changed_keys) {
+                Reads::Changes
+            } else if instance.reads_any(all_keys) {
+                Reads::Unchanged
+            } else {
+                Reads::Nothing
+            }
+        };
+        let mut groups = Vec::new();
+        for reports in applications {
+            reports.update(is_whole).await.map_err(|it| reading("the instances", it))?;
+            groups.push(reports.members(reads));
+        }
+        // A service does not say which keys it reads.
+        let reads = if changed_keys.is_empty() { Reads::Unchanged } else { Reads::Changes };
+        for service in services {
+            service.update(is_whole, reads).await.map_err(|it| reading("the instances", it))?;
+            groups.push(service.members.values().cloned().collect());
+        }
+        Ok(groups)
+    }
+
+    async fn keys(&self, folder: &str) -> Result<Vec<Pair>, Failure> {
+        let reply = BlockingQuery::new(&self.api, &path(folder), &[("recurse", "")]).next().await;
+        reply.and_then(|it| it.pairs()).map_err(|it| reading("the keys", it.into()))
+    }
+}
+
+impl Service {
+    async fn update(&mut self, is_whole: bool, reads: Reads) -> Result<(), Failure> {
+        let Update::<Value> { is_whole, changes } = self.rows.next(is_whole).await?;
+        if is_whole {
+            self.members.clear();
+        }
+        for (row, exists) in changes {
+            let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
+                .map(|it| it.as_str().unwrap_or_default())
+                .join(" on ");
+            let failing = items(&row["Checks"]).iter().filter(|it| it["Status"] != "passing");
+            if !exists || failing.clone().any(is_beyond_keys) {
+                self.members.remove(&id);
+                continue;
+            }
+            let since = failing.map(|it| it["ModifyIndex"].as_u64().unwrap_or(u64::MAX)).max();
+            let member = Member {
+                id: id.clone(),
+                session: since.is_none().then(|| id.clone()),
+                condition: since.map_or(Condition::Well, Condition::Unhealthy),
+                reads,
+                has_started: None,
+            };
+            self.members.insert(id, member);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a check stands for maintenance or for a machine that is down. That says nothing about the earlier keys.
+fn is_beyond_keys(check: &Value) -> bool {
+    let id = check["CheckID"].as_str().unwrap_or_default();
+    ["serfHealth", "_node_maintenance"].contains(&id) || id.starts_with("_service_maintenance:")
+}
+
+fn reading(what: &str, failure: Failure) -> Failure {
+    match failure {
+        Failure::Outage(why) => Failure::Outage(format!("cannot read {what}: {why}")),
+        Failure::Refusal(why) => Failure::Refusal(format!("cannot read {what}: {why}")),
     }
 }

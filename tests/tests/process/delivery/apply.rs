@@ -85,6 +85,7 @@ fn an_apply_spares_neighbours_locks_and_flags() {
     ] {
         agent.put(&format!("/v1/kv/{key}"), "false");
     }
+    agent.put("/v1/kv/flags/pool", "9");
     let apply = |flags: &str| place.spawn(&format!("kv apply -prune {flags} c"), &[]);
     place.write("c/.gitkeep", "");
     apply("-prefix=a").ends(1, "c is empty");
@@ -96,7 +97,7 @@ fn an_apply_spares_neighbours_locks_and_flags() {
     apply("-prefix=flags").ends(0, "only with -overwrite");
     assert_eq!(
         ["a", "flags"].map(|it| agent.run(&["kv", "get", "-recurse", it])).concat(),
-        "a/lock:false\na/pool:10\nab/other:false\nflags/old:false\nflags/pool:false\n"
+        "a/lock:false\na/pool:10\nab/other:false\nflags/old:false\nflags/pool:9\n"
     );
     assert_eq!(agent.get("/v1/kv/a/pool").json()[0]["Flags"], 7);
     apply("-prefix=flags -overwrite").ends(0, "1 to change, 1 to delete");
@@ -173,6 +174,7 @@ fn only_single_keys_can_be_changed_in_bulk() {
         ("", "set", 129, 413),
         ("?bulk", "set", 5_000, 200),
         ("?bulk", "set", 5_001, 413),
+        ("?bulk", "check-index", 5_000, 409),
         ("?bulk", "delete-tree", 129, 413),
     ] {
         let body = json!(vec![json!({ "KV": { "Verb": verb, "Key": "a" } }); count]);

@@ -24,8 +24,6 @@ fn a_failing_check_or_a_signal_rolls_a_change_back_but_never_a_later_edit() {
     let before = export();
     place.write("c/pool", "20");
     place.write("c/new", "y");
-    apply("-verify=shop").ends(1, "no instance runs");
-    apply("-service=web").ends(1, "no instance of the service");
 
     set_health("passing");
     let running = apply("-service=web -grace=1s");

@@ -18,7 +18,7 @@ use crate::wire::error::Error;
 /// operation.
 type Operation = Result<Command, String>;
 
-/// Parses all operations. `is_bulk` allows more of them, if each sets or deletes one key.
+/// Parses all operations. `is_bulk` allows more of them, if each sets, deletes or checks one key.
 ///
 /// # Errors
 ///
@@ -34,7 +34,7 @@ pub(super) fn parse(
     let count = value.as_array().map_or(0, Vec::len);
     check_count(count, if is_bulk { BULK_MAX } else { OPERATIONS_MAX })?;
     let operations = operations(&value, context).map_err(failed)?;
-    if !operations.iter().flatten().all(changes_one_key) {
+    if !operations.iter().flatten().all(is_about_one_key) {
         check_count(count, OPERATIONS_MAX)?;
     }
     for operation in operations.iter().flatten() {
@@ -66,9 +66,10 @@ fn check_count(count: usize, max: usize) -> Result<(), Error> {
     Ok(())
 }
 
-const fn changes_one_key(command: &Command) -> bool {
+const fn is_about_one_key(command: &Command) -> bool {
     use kv::Command::{Cas, Delete, DeleteCas, Set};
     matches!(command, Command::Kv(Set { .. } | Cas { .. } | Delete { .. } | DeleteCas { .. }))
+        || matches!(command, Command::Read(Read::CheckIndex { .. }))
 }
 
 /// Whether a transaction tries to write, even if its operations are invalid.

@@ -1,0 +1,242 @@
+//! Decides how `tribune kv apply` ends, from what the command reads after its write. Times count from that write.
+//!
+//! ```text
+//!  written ──► all instances are well ──► the soak ──► the reports of killed ones would have expired ──► Passed
+//!     ├──► an instance fails with the changes, and the earlier keys did not fail ──► RollBack
+//!     └──► another writer has changed the folder, or any other fault ──► Unverified
+//! ```
+//!
+//! 1. `Passed`: the folder equals the directory, and all counted instances were alive together, each after its trial.
+//! 2. `RollBack` follows only a failure of the changed keys or an interruption, and restores no keys that are known to
+//!    fail. The caller makes its write depend on the indexes of all keys.
+//! 3. Nothing that the earlier keys have caused keeps a deployment from beginning, or counts against it.
+
+mod group;
+#[cfg(test)]
+mod model;
+mod soak;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tribune_base::duration;
+
+use crate::report::Failure;
+pub use group::{Condition, Member, Reads, Subject};
+use group::{Fault, Group};
+pub use soak::Soak;
+
+/// The durations that a user chooses.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// How long all must be well.
+    pub soak: Duration,
+    /// How long an instance may be missing.
+    pub grace: Duration,
+    /// How long it may take, besides the soak, until one more instance has the change.
+    pub timeout: Duration,
+}
+
+/// What a deployment asks of the instances.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// The durations.
+    pub timing: Timing,
+    /// How long the report of a killed instance can stay. Zero: there are no reports.
+    pub report_expiry: Duration,
+    /// The fewest instances of each subject.
+    pub instances_min: usize,
+    /// If this run has no changes: the index at which an earlier run has written the keys.
+    pub unchanged_since: Option<u64>,
+}
+
+/// What the command has read, in the order of the fields.
+#[derive(Debug, Default)]
+pub struct Observation {
+    /// The instances of each subject.
+    pub groups: Vec<Vec<Member>>,
+    /// The address of the leader.
+    pub leader: String,
+    /// Only a whole reading has it.
+    pub folder: Option<Folder>,
+}
+
+/// The keys of the folder.
+#[derive(Debug, Default)]
+pub struct Folder {
+    /// The index of each key.
+    pub indexes: BTreeMap<String, u64>,
+    /// The keys that the command would delete if it ran again.
+    pub surplus: Vec<String>,
+}
+
+/// How a deployment ends.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Verdict {
+    /// The exit code is 0.
+    Passed,
+    /// The earlier keys are to be restored, for this reason.
+    RollBack(String),
+    /// The deployment fails for this reason, and the keys stay as they are.
+    Unverified(String),
+}
+
+/// One run of `tribune kv apply`.
+#[derive(Debug)]
+pub struct Deployment {
+    policy: Policy,
+    groups: Vec<Group>,
+    /// The index of each key of the directory, after the write.
+    indexes: BTreeMap<String, u64>,
+    soak: Soak,
+    /// The most instances that have been well at once.
+    finished_max: usize,
+    /// When that number was reached.
+    progressed_at: Duration,
+    needs_whole: bool,
+}
+
+impl Deployment {
+    /// Takes each subject with its instances before the write.
+    ///
+    /// # Errors
+    ///
+    /// The instances of a subject read none of the keys, so nothing is to be written.
+    pub fn new(policy: Policy, before: Vec<(Subject, Vec<Member>)>) -> Result<Self, String> {
+        let mut groups = Vec::new();
+        for (subject, members) in before {
+            groups.push(Group::new(subject, &members, &policy)?);
+        }
+        Ok(Self {
+            policy,
+            groups,
+            indexes: BTreeMap::new(),
+            soak: Soak::new(policy.timing.soak, policy.report_expiry),
+            finished_max: 0,
+            progressed_at: Duration::ZERO,
+            needs_whole: true,
+        })
+    }
+
+    /// The changes are written. `indexes` also has the keys of the directory that needed no change.
+    pub fn on_written(&mut self, indexes: BTreeMap<String, u64>) {
+        self.indexes = indexes;
+    }
+
+    /// Whether the next reading has to be a whole one, with the folder. Only such a reading gives a verdict.
+    pub const fn needs_whole(&self) -> bool {
+        self.needs_whole
+    }
+
+    /// Returns the verdict, once there is one.
+    pub fn observe(&mut self, seen: &Observation, now: Duration) -> Option<Verdict> {
+        let outcome = self.judge(seen, now);
+        self.needs_whole = outcome.is_some();
+        let edited = self.edited(seen.folder.as_ref()?);
+        if !edited.is_empty() {
+            // The instances no longer run the keys of this deployment, so it learns nothing from them.
+            let keys = tribune_api::diagnosis::list(&edited);
+            return Some(Verdict::Unverified(format!("another writer has changed {keys}")));
+        }
+        Some(match outcome? {
+            Ok(()) => Verdict::Passed,
+            Err(Fault { cause, is_of_changes: true }) => self.roll_back(cause),
+            Err(Fault { cause, is_of_changes: false }) => Verdict::Unverified(cause),
+        })
+    }
+
+    /// A reading has failed. That says nothing about the keys, so no rollback follows.
+    pub fn on_error(&mut self, error: &Failure, now: Duration) -> Option<Verdict> {
+        self.soak.reset();
+        self.needs_whole = true;
+        match error {
+            Failure::Refusal(why) => Some(Verdict::Unverified(why.clone())),
+            Failure::Outage(why) => {
+                (self.deadline() <= now).then(|| Verdict::Unverified(format!("{TIME_UP}: {why}")))
+            }
+        }
+    }
+
+    /// The user has cancelled the command.
+    pub fn on_interrupt(&self) -> Verdict {
+        self.roll_back("the verification was interrupted".to_owned())
+    }
+
+    /// What the user should know, since the last call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        self.groups.iter_mut().flat_map(Group::take_warnings).collect()
+    }
+
+    /// How far the instances have come.
+    pub fn progress(&self) -> String {
+        let mut parts: Vec<_> = self.groups.iter().map(Group::progress).collect();
+        let time = self.policy.timing.soak + self.policy.report_expiry;
+        if self.is_soaking() && !time.is_zero() {
+            parts.push(format!("watching for {}", duration::format(time)));
+        }
+        parts.join("; ")
+    }
+
+    pub(crate) const fn is_soaking(&self) -> bool {
+        self.soak.since().is_some()
+    }
+
+    fn judge(&mut self, seen: &Observation, now: Duration) -> Option<Result<(), Fault>> {
+        let mut faults = Vec::new();
+        for (group, members) in self.groups.iter_mut().zip(&seen.groups) {
+            faults.extend(group.update(members, self.policy.timing.grace, now));
+        }
+        if let Some(fault) = Fault::gravest(faults) {
+            self.soak.reset();
+            return Some(Err(fault));
+        }
+        let finished = self.groups.iter().map(Group::finished).sum();
+        if self.finished_max < finished {
+            (self.finished_max, self.progressed_at) = (finished, now);
+        }
+        let obstacle = Fault::gravest(self.groups.iter().filter_map(Group::obstacle));
+        let sessions: BTreeSet<_> = self.groups.iter().flat_map(Group::sessions).collect();
+        if obstacle.is_some() {
+            self.soak.reset();
+        } else if self.soak.observe(sessions, &seen.leader, now) {
+            return Some(Ok(()));
+        }
+        // A soak that has begun in time may end.
+        if self.soak.since().unwrap_or(now) <= self.deadline() {
+            return None;
+        }
+        let Fault { cause, is_of_changes } = obstacle.unwrap_or_else(|| Fault {
+            cause: "instances keep ending".to_owned(),
+            is_of_changes: self.groups.iter().any(Group::has_lost_any),
+        });
+        Some(Err(Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }))
+    }
+
+    fn deadline(&self) -> Duration {
+        let Timing { soak, timeout, .. } = self.policy.timing;
+        self.progressed_at + timeout + soak
+    }
+
+    /// The keys in which the folder is not as this run has left it.
+    fn edited(&self, folder: &Folder) -> Vec<String> {
+        let mut keys = folder.surplus.clone();
+        for (key, index) in &self.indexes {
+            if folder.indexes.get(key) != Some(index) {
+                keys.push(key.clone());
+            }
+        }
+        keys
+    }
+
+    fn roll_back(&self, cause: String) -> Verdict {
+        match self.groups.iter().find_map(Group::objection) {
+            _ if self.policy.unchanged_since.is_some() => Verdict::Unverified(cause),
+            Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
+            None => Verdict::RollBack(cause),
+        }
+    }
+}
+
+const TIME_UP: &str = "the time is up";

@@ -1,0 +1,273 @@
+//! Gives the instances of a fleet their reports, and supervisors that can be killed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tribune_base::rng::Rng;
+
+use super::{Bug, Directory, FATAL, LETHAL};
+use crate::deployment::{Condition, Member, Reads};
+use crate::progress::State;
+use crate::rollout::Need;
+use crate::rollout::model::{Fleet, STEP};
+
+/// That of a report's session.
+pub(super) const TTL: Duration = Duration::from_secs(3);
+
+pub(super) struct Instances {
+    bug: Option<Bug>,
+    fleet: Fleet,
+    pub(super) now: Duration,
+    /// Whether instances that are down start again.
+    pub(super) restarts: bool,
+    /// How long a supervisor can survive a lethal value.
+    pub(super) lifetime_max: Duration,
+    /// The keys of each version.
+    versions: Vec<Directory>,
+    /// The position in `processes` for each instance of the fleet.
+    current: Vec<usize>,
+    /// All supervisors that have ever run. The position is the id of a session.
+    processes: Vec<Process>,
+    reports: BTreeMap<String, Report>,
+    /// The versions with which a program has failed, or a supervisor has died.
+    failed: BTreeSet<usize>,
+    leader: u64,
+}
+
+#[derive(Default)]
+struct Process {
+    id: String,
+    /// When it first ran each version after a trial.
+    passed_at: BTreeMap<usize, Duration>,
+    dies_at: Option<Duration>,
+    died_at: Option<Duration>,
+}
+
+struct Report {
+    /// `None`: its process has left it behind.
+    holder: Option<usize>,
+    seen: usize,
+    condition: Condition,
+    has_started: bool,
+    /// From then on, only a reader that has followed the changes knows it.
+    expires_at: Duration,
+}
+
+impl Instances {
+    pub(super) fn new(rng: &mut Rng, bug: Option<Bug>) -> Self {
+        let fleet = Fleet::new(rng);
+        let count = fleet.instances.len();
+        let process = |n: usize| Process { id: n.to_string(), ..Process::default() };
+        Self {
+            bug,
+            fleet,
+            now: Duration::ZERO,
+            restarts: true,
+            lifetime_max: TTL,
+            versions: vec![[0, 0]],
+            current: (0..count).collect(),
+            processes: (0..count).map(process).collect(),
+            reports: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            leader: 0,
+        }
+    }
+
+    pub(super) const fn version(&self) -> usize {
+        self.versions.len() - 1
+    }
+
+    pub(super) fn on_write(&mut self, keys: Directory) {
+        self.versions.push(keys);
+        self.fleet.values.push(2 * (8 * keys[0] + keys[1]) + u64::from(keys.contains(&FATAL)));
+    }
+
+    pub(super) fn step(&mut self, rng: &mut Rng, has_faults: bool) -> Result<(), &'static str> {
+        self.now += STEP;
+        self.fleet.now += STEP;
+        for n in 0..self.current.len() {
+            if self.process(n).dies_at.is_some_and(|it| it <= self.now) {
+                self.kill(n, rng);
+            }
+            if self.process(n).died_at.is_none() {
+                self.act(n, rng)?;
+            } else if self.restarts && rng.chance(1, 20) {
+                self.restart(n, rng);
+            }
+        }
+        match rng.below(if has_faults { 400 } else { 1 }) {
+            1..4 => self.kill(rng.below(self.current.len() as u64) as usize, rng),
+            4..8 => self.elect(),
+            8 => self.restarts = !self.restarts,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, n: usize, rng: &mut Rng) -> Result<(), &'static str> {
+        let instance = &mut self.fleet.instances[n];
+        match rng.below(6) {
+            0 | 1 => self.deliver(n, rng)?,
+            2 | 3 if instance.is_exiting && !matches!(instance.rollout.need(), Need::Record(_)) => {
+                self.exit(n);
+            }
+            2 | 3 => self.fleet.exchange(n),
+            4 => instance.seen = self.versions.len() - 1,
+            _ => self.report(n),
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, n: usize, rng: &mut Rng) -> Result<(), &'static str> {
+        let (program, running) = (self.fleet.instances[n].program, self.running(n));
+        self.fleet.deliver(n)?;
+        let Some(version) = self.running(n) else { return Ok(()) };
+        let (instance, keys) = (&self.fleet.instances[n], self.versions[version]);
+        let process = &mut self.processes[self.current[n]];
+        if keys.contains(&FATAL) {
+            self.failed.insert(version);
+        } else if instance.rollout.runs_good() {
+            process.passed_at.entry(version).or_insert(self.now);
+        }
+        if instance.program != program {
+            let steps = rng.below(1 + (self.lifetime_max.as_millis() / STEP.as_millis()) as u64);
+            let is_lethal = keys.contains(&LETHAL) && instance.program.is_some();
+            process.dies_at = is_lethal.then(|| self.now + STEP * steps as u32);
+        }
+        if running != Some(version) && self.bug != Some(Bug::StartsBeforeReporting) {
+            self.report(n);
+        }
+        Ok(())
+    }
+
+    /// Writes the report of an instance, unless the session of its predecessor still holds the key.
+    fn report(&mut self, n: usize) {
+        let (instance, running) = (&self.fleet.instances[n], self.running(n));
+        let (seen, mut condition) = match instance.rollout.rejected() {
+            Some((version, State::Failed(why))) => {
+                (version[&0] as usize, Condition::Failed(why.clone()))
+            }
+            Some((version, _)) => (version[&0] as usize, Condition::Waiting(String::new())),
+            None if instance.rollout.runs_good() && running == Some(instance.seen) => {
+                (instance.seen, Condition::Well)
+            }
+            None => (instance.seen, Condition::Unfinished),
+        };
+        let (holder, id) = (Some(self.current[n]), self.process(n).id.clone());
+        if let Some(last) = self.reports.get(&id).filter(|it| self.now < it.expires_at) {
+            if last.holder.is_some() && last.holder != holder {
+                return;
+            }
+            let is_queued = condition == Condition::Unfinished && running != Some(seen);
+            if self.bug == Some(Bug::ReportsEarlierError)
+                && is_queued
+                && matches!(last.condition, Condition::Failed(_))
+            {
+                condition = last.condition.clone();
+            }
+        }
+        let (has_started, expires_at) = (running == Some(seen), Duration::MAX);
+        self.reports.insert(id, Report { holder, seen, condition, has_started, expires_at });
+    }
+
+    /// The program has failed, and the supervisor leaves its report behind.
+    fn exit(&mut self, n: usize) {
+        self.report(n);
+        if let Some(report) = self.end(n) {
+            report.holder = None;
+        }
+    }
+
+    fn kill(&mut self, n: usize, rng: &mut Rng) {
+        // A session is renewed after each third of its TTL.
+        let expires_at = self.now + TTL - TTL / 3 * rng.below(100) as u32 / 100;
+        if self.process(n).died_at.is_none()
+            && let Some(report) = self.end(n)
+        {
+            report.expires_at = expires_at;
+        }
+    }
+
+    pub(super) fn kill_all(&mut self, rng: &mut Rng) {
+        for n in 0..self.current.len() {
+            self.kill(n, rng);
+        }
+    }
+
+    /// Returns the report that the process holds.
+    fn end(&mut self, n: usize) -> Option<&mut Report> {
+        self.failed.extend(self.running(n));
+        self.fleet.end_session(n);
+        let holder = self.current[n];
+        let process = &mut self.processes[holder];
+        (process.dies_at, process.died_at) = (None, Some(self.now));
+        self.reports.get_mut(&process.id).filter(|it| it.holder == Some(holder))
+    }
+
+    /// A container keeps its name and its copy, or is replaced.
+    fn restart(&mut self, n: usize, rng: &mut Rng) {
+        let is_same = rng.chance(1, 2);
+        let id =
+            if is_same { self.process(n).id.clone() } else { self.processes.len().to_string() };
+        let copy = self.fleet.instances[n].copy.filter(|_| is_same);
+        self.fleet.instances[n] = self.fleet.spawn(n, copy);
+        self.current[n] = self.processes.len();
+        self.processes.push(Process { id, ..Process::default() });
+    }
+
+    fn elect(&mut self) {
+        self.leader += 1;
+        for report in self.reports.values_mut().filter(|it| self.now < it.expires_at) {
+            report.expires_at = report.expires_at.max(self.now + TTL);
+        }
+    }
+
+    pub(super) fn leader(&self, bug: Option<Bug>) -> String {
+        if bug == Some(Bug::IgnoresNewLeader) { String::new() } else { self.leader.to_string() }
+    }
+
+    /// What a pipeline reads that has followed the reports since `began_at`.
+    pub(super) fn members(&self, has_changes: bool, began_at: Duration) -> Vec<Member> {
+        let mut members = Vec::new();
+        for (id, report) in self.reports.iter().filter(|it| began_at < it.1.expires_at) {
+            let (is_current, exists) =
+                (report.seen == self.version(), self.now < report.expires_at);
+            members.push(Member {
+                id: id.clone(),
+                session: report.holder.filter(|_| exists).map(|it| it.to_string()),
+                condition: if is_current && exists {
+                    report.condition.clone()
+                } else {
+                    Condition::Unfinished
+                },
+                reads: if has_changes { Reads::Changes } else { Reads::Unchanged },
+                has_started: Some(is_current && report.has_started),
+            });
+        }
+        members
+    }
+
+    /// Whether the processes with these sessions have all run the current keys for `soak`, together and after their trials.
+    pub(super) fn have_lived(&self, sessions: &BTreeSet<String>, soak: Duration) -> bool {
+        let (mut from, mut until) = (Duration::ZERO, self.now);
+        for session in sessions {
+            let process = &self.processes[session.parse::<usize>().unwrap()];
+            let Some(passed_at) = process.passed_at.get(&self.version()) else { return false };
+            from = from.max(*passed_at);
+            until = until.min(process.died_at.unwrap_or(until));
+        }
+        !sessions.is_empty() && from + soak <= until
+    }
+
+    pub(super) fn has_failed(&self, version: usize) -> bool {
+        self.failed.contains(&version)
+    }
+
+    fn process(&self, n: usize) -> &Process {
+        &self.processes[self.current[n]]
+    }
+
+    fn running(&self, n: usize) -> Option<usize> {
+        self.fleet.instances[n].rollout.running().map(|it| it[&0] as usize)
+    }
+}

@@ -1,0 +1,101 @@
+use std::time::Duration;
+
+use super::{Condition, Deployment, Folder, Member, Observation, Policy, Reads, Subject, Timing};
+use crate::report::Failure;
+
+/// A letter is an instance that is well, and a capital one that is on trial. The sign after it says something else:
+/// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `-` it is unhealthy.
+fn members(word: &str, reads: Reads) -> Vec<Member> {
+    let mut members = Vec::<Member>::new();
+    for sign in word.chars() {
+        match (sign, members.last_mut()) {
+            ('.' | '~', Some(it)) => {
+                (it.condition, it.has_started) = (Condition::Unfinished, Some(false));
+                it.session.take_if(|_| sign == '~');
+            }
+            ('!', Some(it)) => it.condition = Condition::Failed("fatal".into()),
+            ('-', Some(it)) => (it.condition, it.session) = (Condition::Unhealthy(9), None),
+            ('_', _) => {}
+            _ => members.push(Member {
+                id: sign.to_lowercase().to_string(),
+                session: Some(sign.to_lowercase().to_string()),
+                condition: if sign.is_uppercase() {
+                    Condition::Unfinished
+                } else {
+                    Condition::Well
+                },
+                reads,
+                has_started: Some(true),
+            }),
+        }
+    }
+    members
+}
+
+/// The first word has the instances before the write, and each further one those of a second. `?` is an outage.
+fn verdict(words: &str, unchanged_since: Option<u64>) -> String {
+    let [soak, report_expiry, grace, timeout] = [1, 1, 3, 5].map(Duration::from_secs);
+    let timing = Timing { soak, grace, timeout };
+    let policy = Policy { timing, report_expiry, instances_min: 1, unchanged_since };
+    let reads = if unchanged_since.is_some() { Reads::Unchanged } else { Reads::Changes };
+    let (before, after) = words.split_once(' ').unwrap();
+    let subject = Subject::Application("shop".into());
+    let mut deployment = Deployment::new(policy, vec![(subject, members(before, reads))]).unwrap();
+    let mut verdict = None;
+    for (word, now) in after.split(' ').zip((0..).map(Duration::from_secs)) {
+        assert_eq!(verdict, None, "{words}");
+        verdict = if word == "?" {
+            deployment.on_error(&Failure::Outage("outage".into()), now)
+        } else {
+            let (groups, folder) = (vec![members(word, reads)], Some(Folder::default()));
+            deployment.observe(&Observation { groups, leader: String::new(), folder }, now)
+        };
+    }
+    format!("{verdict:?}")
+}
+
+#[test]
+fn a_verdict_follows_the_instances() {
+    for (words, want) in [
+        ("abc ABC aBC abC abc abc abc", "Passed"),
+        ("abc Bc aC Ab abc abc abc", "Passed"),
+        ("abc ABC bc cd def def def", "Passed"),
+        ("abc abc abc ? abc abc abc", "Passed"),
+        ("abc ABC bc c b bc", "RollBack(\"a has been missing"),
+        ("abc ABC A!BC", "RollBack(\"a has failed: fatal"),
+        ("abc aBC aBC aBC aBC aBC aBC aBC aBC", "RollBack(\"the time is up"),
+        ("abc abc ab abc ab abc ab abc ab", "RollBack(\"the time is up"),
+        ("a a b c d e f g h", "RollBack(\"the time is up: instances keep ending"),
+        ("abc ? ? ? ? ? ? ?", "Unverified(\"the time is up: outage"),
+    ] {
+        let verdict = verdict(words, None);
+        assert!(verdict.contains(want), "{words}: {verdict}");
+    }
+}
+
+#[test]
+fn what_the_earlier_keys_have_caused_does_not_count_against_a_correction() {
+    for (words, want) in [
+        ("abc a.b.C a~b~c c c", "Passed"),
+        ("_ _ _ A a a a", "Passed"),
+        ("ab-c- ab-c- ab-c- ab-c-", "Passed"),
+        ("_ _ _ _ _ _ _ _ _", "Unverified(\"the time is up: shop has 0 of at least 1"),
+        ("_ A!", "but no instance of shop ran on the earlier keys"),
+        ("a!B A!B", "but shop has failed with the earlier keys too"),
+        ("abc a~b~C C!", "but shop has failed with the earlier keys too"),
+        ("a!bc AB!C", "RollBack"),
+        // Its last report is unknown.
+        ("ab a.b b b b b", "Unverified(\"a has been missing"),
+    ] {
+        let verdict = verdict(words, None);
+        assert!(verdict.contains(want), "{words}: {verdict}");
+    }
+}
+
+#[test]
+fn a_run_without_changes_counts_what_has_failed_since_the_keys_were_written() {
+    let late = verdict("ab- ab- ab- ab- ab-", Some(8));
+    assert!(late.contains("Unverified(\"b has been missing or unhealthy"), "{late}");
+    assert_eq!(verdict("ab- ab- ab- ab-", Some(9)), "Some(Passed)");
+    assert!(verdict("ab ab a a a a", Some(9)).contains("Unverified(\"b has been missing"));
+}

@@ -1,0 +1,191 @@
+//! The exit code of `tribune kv apply` after sequences of faults, at the client agent of a secure datacenter.
+
+use tribune_tests::agent::eventually;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::delivery::{Running, Workplace};
+
+use super::rolling::{expect_states, instance, starts};
+
+/// A datacenter whose folder `shop/` equals the directory `c`.
+pub(super) struct Shop {
+    pub(super) all: Datacenter,
+    pub(super) place: Workplace,
+}
+
+impl Shop {
+    pub(super) fn start() -> Self {
+        let all = Datacenter::start_with(Mode::Secure, |it| it.add_argument("-ui"));
+        all.put_client_at_follower();
+        let shop = Self { place: Workplace::new(all.client.http), all };
+        shop.place.write("c/host", "a");
+        shop.deploy("10", "").ends(0, "written");
+        shop
+    }
+
+    pub(super) fn run(&self, line: &str) -> Running {
+        self.place.spawn_at(&self.all.client, line, &[])
+    }
+
+    fn deploy(&self, pool: &str, flags: &str) -> Running {
+        self.place.write("c/pool", pool);
+        self.run(&format!("kv apply -prefix=shop {flags} c"))
+    }
+
+    pub(super) fn get(&self, key: &str) -> String {
+        self.all.client.get(&format!("/v1/kv/{key}?raw")).text().to_owned()
+    }
+
+    /// Three supervisors. A pool below 10 gets one killed with its program, that many seconds after the start.
+    fn start_instances(&self, flags: &str) -> [Running; 3] {
+        let script = "[ $pool -lt 10 ] && sleep $pool && kill -KILL $PPID && exit; exec sleep 600";
+        self.place.write("run", script);
+        let flags = format!("-min-healthy-time=2s {flags}");
+        let all = [1, 2, 3].map(|n| instance(&self.place, &self.all.client, n, &flags, "sh run"));
+        expect_states(&self.all.client, "applied", 3);
+        all
+    }
+
+    fn set_health(&self, id: u8, status: &str) {
+        let check = format!(r#"{{"Name":"up{id}","ServiceID":"web{id}","Status":"{status}"}}"#);
+        let service = format!(r#"{{"Service":"web","ID":"web{id}"}}"#);
+        let node =
+            format!(r#"{{"Node":"m","Address":"127.0.0.1","Service":{service},"Check":{check}}}"#);
+        assert_eq!(self.all.client.put("/v1/catalog/register", node).status, 200);
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_correction_of_a_typo_passes_and_the_typo_is_never_restored() {
+    let shop = Shop::start();
+    shop.place.write("in", "{{ key `shop/pool` }}\n");
+    let _instances = [1, 2, 3].map(|n| {
+        let line = "template -report=shop -max-parallel=1 -min-healthy-time=1s -wait=1s";
+        let template =
+            format!("-template=in:out{n}:cat out{n} >> starts; grep -qx '[0-9]*' out{n}");
+        shop.place.spawn_at(&shop.all.client, line, &[&template])
+    });
+    expect_states(&shop.all.client, "applied", 3);
+    shop.deploy("2O", "").ends(0, "written");
+    expect_states(&shop.all.client, "waiting", 2);
+    shop.deploy("3O", "-verify=shop").ends(1, "shop has failed with the earlier keys too");
+    assert_eq!(shop.get("shop/pool"), "3O");
+    shop.deploy("20", "-verify=shop").ends(0, "3 of 3 applied");
+    assert_eq!(starts(&shop.place, "20"), 3);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_value_that_kills_instances_after_their_trial_is_rolled_back() {
+    let shop = Shop::start();
+    let _instances = shop.start_instances("-max-parallel=1 -fall-back");
+    let deployment = shop.deploy("3", "-verify=shop -grace=1s");
+    deployment.expect("written");
+    let status = shop.run("delivery status -wait -instances=3 -timeout=15s shop");
+    deployment.ends(2, "The changes are rolled back");
+    assert_eq!(shop.get("shop/pool"), "10");
+    status.ends(2, "The time is up");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_value_that_kills_instances_at_once_is_rolled_back() {
+    let shop = Shop::start();
+    let _instances = shop.start_instances("");
+    shop.deploy("0", "-verify=shop -grace=1s").ends(2, "The changes are rolled back");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_correction_is_written_while_only_the_reports_of_killed_instances_are_left() {
+    let shop = Shop::start();
+    let mut instances = shop.start_instances("");
+    shop.deploy("3", "").ends(0, "written");
+    eventually("all are killed", || instances.iter_mut().all(Running::has_ended));
+    let correction = shop.deploy("20", "-verify=shop -grace=1s");
+    correction.expect("shop: 0 of 0 applied");
+    let _returned = instance(&shop.place, &shop.all.client, 4, "-min-healthy-time=1s", "sleep 600");
+    correction.ends(0, "i1 has ended before it tried the keys");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_correction_is_written_while_no_instance_runs() {
+    let shop = Shop::start();
+    shop.set_health(1, "critical");
+    let late = shop.deploy("15", "-verify=shop -timeout=1s");
+    late.ends(1, "not rolled back: the time is up: shop has 0 of at least 1 instances");
+    assert_eq!(shop.get("shop/pool"), "15");
+    let correction = shop.deploy("20", "-verify=shop -service=web -soak=0s");
+    correction.expect("written");
+    shop.set_health(1, "passing");
+    let _returned = instance(&shop.place, &shop.all.client, 1, "-min-healthy-time=1s", "sleep 600");
+    correction.ends(0, "no instance runs with -report=shop");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_cancelled_deployment_and_its_successor_agree_about_the_folder() {
+    let shop = Shop::start();
+    let _instances = shop.start_instances("");
+    let first = shop.deploy("20", "-verify=shop");
+    first.expect("written");
+    let same = shop.deploy("20", "-verify=shop");
+    same.expect("applied");
+    first.signal("TERM");
+    first.ends(2, "The changes are rolled back");
+    same.ends(1, "another writer has changed shop/pool");
+
+    let first = shop.deploy("20", "-verify=shop");
+    first.expect("applied");
+    shop.place.write("c/host", "b");
+    let next = shop.deploy("20", "-verify=shop");
+    next.expect("written");
+    first.signal("TERM");
+    first.ends(1, "another writer has changed shop/host");
+    next.ends(0, "Success!");
+    assert_eq!([shop.get("shop/host"), shop.get("shop/pool")], ["b", "20"]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn of_two_applies_at_once_each_success_leaves_its_whole_directory() {
+    let shop = Shop::start();
+    for round in 0..10 {
+        let (host, pool) = (shop.get("shop/host"), shop.get("shop/pool"));
+        let new = format!("new{round}");
+        let directories = [("x", [&new, &pool]), ("y", [&host, &new])];
+        for (name, [host, pool]) in directories {
+            shop.place.write(&format!("{name}/host"), host);
+            shop.place.write(&format!("{name}/pool"), pool);
+        }
+        let running = directories.map(|it| shop.run(&format!("kv apply -prefix=shop {}", it.0)));
+        let codes = running.map(|mut it| it.wait());
+        let stored = [shop.get("shop/host"), shop.get("shop/pool")];
+        let winner = directories.iter().position(|it| it.1 == stored.each_ref());
+        assert_eq!(winner.map(|it| codes[it]), Some(Some(0)), "{stored:?}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_killed_deployment_that_runs_again_finds_the_unhealthy_instances() {
+    let shop = Shop::start();
+    for id in 1..=3 {
+        shop.set_health(id, "passing");
+    }
+    let killed = shop.deploy("20", "-service=web");
+    killed.expect("3 of 3 passing");
+    killed.signal("KILL");
+    let early = shop.deploy("20", "-service=web -grace=1s");
+    early.expect("3 of 3 passing; watching for 1m");
+    shop.set_health(1, "critical");
+    shop.set_health(2, "critical");
+    early.ends(1, "has been missing or unhealthy");
+    shop.deploy("20", "-service=web -grace=1s").ends(1, "web: 1 of 3 passing");
+
+    // They were unhealthy before these keys, so neither run counts them.
+    for _ in 0..2 {
+        shop.deploy("30", "-service=web -soak=1s").ends(0, "unhealthy already");
+    }
+}

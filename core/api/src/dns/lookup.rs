@@ -6,6 +6,7 @@ use tribune_state::mesh::Route;
 use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
 
 use super::Config;
+use crate::v1::catalog::has_tag;
 use crate::v1::catalog::place;
 
 /// An instance that clients may use.
@@ -55,10 +56,6 @@ pub(super) fn usable<'a>(
         let status = if is_kept { Status::Passing } else { status };
         is_usable(status, config).then_some(Candidate { node, service, status, named_port })
     })
-}
-
-fn has_tag(service: &Service, tag: &str) -> bool {
-    service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
 }
 
 /// The port that the labels `[tag.]name.port` select, if the instance has that tag and a port of that name.

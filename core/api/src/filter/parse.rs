@@ -95,12 +95,13 @@ impl Parser<'_> {
         if self.keyword("matches") {
             let start = self.at;
             let pattern = self.value_with(UnknownEscape::Stays)?;
-            // Earlier releases dropped each such backslash, so they accepted a pattern like `\q`.
-            self.at = start;
-            let earlier = self.value()?;
-            let regex = compile_within(&pattern, &mut self.cost)
-                .or_else(|error| compile_within(&earlier, &mut self.cost).or(Err(error)))
-                .map_err(FilterError::Regex)?;
+            let mut regex = compile_within(&pattern, &mut self.cost);
+            if regex.is_err() {
+                // Earlier releases dropped each such backslash, so they accepted a pattern like `\q`.
+                self.at = start;
+                regex = compile_within(&self.value()?, &mut self.cost).or(regex);
+            }
+            let regex = regex.map_err(FilterError::Regex)?;
             return Ok(if negated { Test::NotMatches(regex) } else { Test::Matches(regex) });
         }
         if negated {

@@ -360,11 +360,15 @@ fn node_services<'a>(
     Some(found)
 }
 
+pub(crate) fn has_tag(service: &Service, tag: &str) -> bool {
+    service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
+}
+
 /// Whether an instance has all of `tags`. Upper and lower case are equal.
 pub(crate) fn has_tags(service: &Service, tags: &[String]) -> bool {
     // A few tags are found fastest without a set.
     if tags.len() <= 8 {
-        return tags.iter().all(|tag| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)));
+        return tags.iter().all(|tag| has_tag(service, tag));
     }
     let own: BTreeSet<_> = service.tags.iter().map(|it| it.to_ascii_lowercase()).collect();
     tags.iter().all(|it| own.contains(&it.to_ascii_lowercase()))

@@ -215,8 +215,8 @@ fn service(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     {
         return Ok(Err(error.to_string()));
     }
-    let id = if row.id.is_empty() && verb != "get" { &row.name } else { &row.id };
-    let name = RowName::Service { node: node.clone(), id: id.clone() };
+    let id = id_of(&verb, &row.id, &row.name);
+    let name = RowName::Service { node: node.clone(), id };
     let modify = row.modify;
     let row = || Row::Service { node, service: Arc::new(row) };
     Ok(on_catalog("Service", &verb, name, modify, row))
@@ -238,8 +238,8 @@ fn check(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     {
         return Ok(Err(error.to_string()));
     }
-    let id = if row.id.is_empty() && verb != "get" { &row.name } else { &row.id };
-    let name = RowName::Check { node, id: id.clone() };
+    let id = id_of(&verb, &row.id, &row.name);
+    let name = RowName::Check { node, id };
     let modify = row.modify;
     Ok(on_catalog("Check", &verb, name, modify, || Row::Check(Arc::new(row))))
 }
@@ -264,6 +264,11 @@ fn session(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
         return Ok(Err(unknown("Session", &verb)));
     }
     Ok(crate::v1::session::parse_id(&id).map(Command::EndSession).map_err(|it| it.to_string()))
+}
+
+/// In a write, the name of a service or a check stands for a missing id.
+fn id_of(verb: &str, id: &str, name: &str) -> String {
+    if id.is_empty() && verb != "get" { name } else { id }.to_owned()
 }
 
 /// The operation on a row of the catalog that `verb` names. `modify` is the index that the client knows.

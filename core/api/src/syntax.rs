@@ -66,7 +66,7 @@ pub fn is_flag(key: &str) -> bool {
     key.starts_with(flags::FOLDER) && !key.ends_with('/')
 }
 
-/// Whether a key is a feature flag that has no effect for any caller: it is `false` for all, or disabled.
+/// Whether a key is a feature flag that is `false` for all callers, or disabled.
 pub fn is_flag_off(key: &str, value: &[u8]) -> bool {
     is_flag(key)
         && flags::text::document(value).is_ok_and(|it| Flag::of(&it).is_ok_and(flags::edit::is_off))

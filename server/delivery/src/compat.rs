@@ -50,7 +50,7 @@ pub mod verify {
                 Err(why) => self.0.on_error(&Failure::Outage(why.to_owned()), now),
             };
             Some(match verdict? {
-                Verdict::Passed => Ok(()),
+                Verdict::Passed { .. } => Ok(()),
                 Verdict::RollBack(cause) | Verdict::Unverified(cause) => Err(cause),
             })
         }
@@ -66,7 +66,7 @@ pub mod verify {
             session: Some(id.clone()),
             condition: if n < census.unfinished { Condition::Unfinished } else { Condition::Well },
             reads: Reads::Changes,
-            has_started: None,
+            ..Member::default()
         };
         census.present.iter().enumerate().map(member).collect()
     }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tribune_base::duration;
 
 use crate::report::Failure;
-pub use group::{Condition, Member, Reads, Subject};
+pub use group::{Condition, Member, NewestKey, Reads, Subject};
 use group::{Fault, Group};
 pub use soak::Soak;
 
@@ -76,7 +76,10 @@ pub struct Folder {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Verdict {
     /// The exit code is 0.
-    Passed,
+    Passed {
+        /// How many instances of services fail their checks, and do not count.
+        unhealthy: usize,
+    },
     /// The earlier keys are to be restored, for this reason.
     RollBack(String),
     /// The deployment fails for this reason, and the keys stay as they are.
@@ -90,6 +93,10 @@ pub struct Deployment {
     groups: Vec<Group>,
     /// The index of each key of the directory, after the write.
     indexes: BTreeMap<String, u64>,
+    /// The newest index of the keys that the directory has or that instances read, as of the write.
+    written_at: u64,
+    /// The newest key that instances read, if another writer has changed it since.
+    later_key: Option<NewestKey>,
     soak: Soak,
     /// The most instances that have been well at once.
     finished_max: usize,
@@ -105,14 +112,17 @@ impl Deployment {
     ///
     /// The instances of a subject read none of the keys, so nothing is to be written.
     pub fn new(policy: Policy, before: Vec<(Subject, Vec<Member>)>) -> Result<Self, String> {
-        let mut groups = Vec::new();
+        let (mut groups, mut written_at) = (Vec::new(), 0);
         for (subject, members) in before {
+            written_at = members.iter().map(|it| it.newest_key.index).fold(written_at, u64::max);
             groups.push(Group::new(subject, &members, &policy)?);
         }
         Ok(Self {
             policy,
             groups,
             indexes: BTreeMap::new(),
+            written_at,
+            later_key: None,
             soak: Soak::new(policy.timing.soak, policy.report_expiry),
             finished_max: 0,
             progressed_at: Duration::ZERO,
@@ -122,6 +132,7 @@ impl Deployment {
 
     /// The changes are written. `indexes` also has the keys of the directory that needed no change.
     pub fn on_written(&mut self, indexes: BTreeMap<String, u64>) {
+        self.written_at = indexes.values().copied().fold(self.written_at, u64::max);
         self.indexes = indexes;
     }
 
@@ -133,7 +144,7 @@ impl Deployment {
     /// Returns the verdict, once there is one.
     pub fn observe(&mut self, seen: &Observation, now: Duration) -> Option<Verdict> {
         let outcome = self.judge(seen, now);
-        self.needs_whole = outcome.is_some();
+        self.needs_whole = self.notices_later_write(seen) || outcome.is_some();
         let edited = self.edited(seen.folder.as_ref()?);
         if !edited.is_empty() {
             // The instances no longer run the keys of this deployment, so it learns nothing from them.
@@ -141,8 +152,13 @@ impl Deployment {
             return Some(Verdict::Unverified(format!("another writer has changed {keys}")));
         }
         Some(match outcome? {
-            Ok(()) => Verdict::Passed,
-            Err(Fault { cause, is_of_changes: true }) => self.roll_back(cause),
+            Ok(()) => Verdict::Passed { unhealthy: self.groups.iter().map(Group::unhealthy).sum() },
+            Err(Fault { cause, is_of_changes: true }) => match &self.later_key {
+                Some(NewestKey { key, .. }) => {
+                    Verdict::Unverified(format!("{cause}, but another writer has changed {key}"))
+                }
+                None => self.roll_back(cause),
+            },
             Err(Fault { cause, is_of_changes: false }) => Verdict::Unverified(cause),
         })
     }
@@ -214,6 +230,17 @@ impl Deployment {
         Some(Err(Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }))
     }
 
+    /// Instances also read keys outside the directory. After a change of those, a failure may be theirs.
+    fn notices_later_write(&mut self, seen: &Observation) -> bool {
+        let known = self.later_key.as_ref().map_or(self.written_at, |it| it.index);
+        let concerned = seen.groups.iter().flatten().filter(|it| it.reads == Reads::Changes);
+        let later = concerned.map(|it| &it.newest_key).find(|it| known < it.index);
+        if later.is_some() {
+            self.later_key = later.cloned();
+        }
+        later.is_some()
+    }
+
     fn deadline(&self) -> Duration {
         let Timing { soak, timeout, .. } = self.policy.timing;
         self.progressed_at + timeout + soak
@@ -234,7 +261,10 @@ impl Deployment {
         match self.groups.iter().find_map(Group::objection) {
             _ if self.policy.unchanged_since.is_some() => Verdict::Unverified(cause),
             Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
-            None => Verdict::RollBack(cause),
+            None if self.groups.iter().all(Group::was_well) => Verdict::RollBack(cause),
+            None => Verdict::RollBack(format!(
+                "{cause}. No instance had passed its trial with the earlier keys either"
+            )),
         }
     }
 }

@@ -9,7 +9,7 @@ use tribune_client::rows::{Rows, Update};
 use tribune_client::{ApiClient, Reply, RequestError};
 
 use crate::data::{Answer, Part};
-use crate::deployment::{Condition, Member, Reads};
+use crate::deployment::{Condition, Member, NewestKey, Reads};
 use crate::feed::read::{Failure, Reader};
 use crate::progress::State;
 use crate::report::Report;
@@ -38,7 +38,12 @@ pub struct Reports {
     /// The last reports of the instances whose keys were deleted while this followed them.
     deleted: BTreeMap<String, Instance>,
     /// The version of each list of sources, as of the last report about it.
-    versions: BTreeMap<Vec<What>, String>,
+    versions: BTreeMap<Vec<What>, Version>,
+}
+
+struct Version {
+    digest: String,
+    newest_key: NewestKey,
 }
 
 /// Reads the reports of an application.
@@ -144,7 +149,7 @@ impl Reports {
             self.versions.insert(reads, version);
         }
         for it in self.by_id.values_mut().chain(self.deleted.values_mut()) {
-            it.is_current = self.versions.get(&it.report.reads) == Some(&it.report.seen);
+            it.is_current = is_current(&self.versions, &it.report);
         }
         Ok(())
     }
@@ -168,7 +173,7 @@ impl Reports {
                 }
                 Err(_) => continue,
             };
-            let is_current = self.versions.get(&report.reads) == Some(&report.seen);
+            let is_current = is_current(&self.versions, &report);
             if !is_current {
                 outdated.insert(report.reads.clone());
             }
@@ -225,18 +230,21 @@ impl Reports {
                 State::Pending => Condition::Unfinished,
                 State::Waiting(why) => Condition::Waiting(why.clone()),
             };
+            let version = self.versions.get(&report.reads);
             members.push(Member {
                 id: id.clone(),
                 session: self.sessions.get(id).cloned(),
                 condition,
                 reads: reads(instance),
                 has_started: report.has_started.map(|it| it && *is_current),
+                crashes: if *is_current { report.crashes.into() } else { 0 },
+                newest_key: version.map(|it| it.newest_key.clone()).unwrap_or_default(),
             });
         }
         members
     }
 
-    async fn version(&mut self, keys: &[What]) -> Result<String, Failure> {
+    async fn version(&mut self, keys: &[What]) -> Result<Version, Failure> {
         let keys: Vec<_> = keys.iter().filter(|it| it.path().is_some()).cloned().collect();
         let mut part = Part::default();
         for (what, answer) in self.reader.keys(&keys).await.map_err(Failure::Outage)?.1 {
@@ -245,6 +253,12 @@ impl Reports {
             let answer = answer.map_err(|it| Failure::Refusal(format!("{path:?}: {it}")))?;
             part.answers.insert(what, answer);
         }
-        Ok(part.version(&keys))
+        let newest = part.answers.values().flat_map(Answer::keys).max_by_key(|it| it.1);
+        let newest = newest.map(|(key, index)| NewestKey { key: key.to_owned(), index });
+        Ok(Version { digest: part.version(&keys), newest_key: newest.unwrap_or_default() })
     }
+}
+
+fn is_current(versions: &BTreeMap<Vec<What>, Version>, report: &Report) -> bool {
+    versions.get(&report.reads).is_some_and(|it| it.digest == report.seen)
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tribune_api::delivery::reports_of;
+use tribune_base::duration;
 use tribune_client::retry::Retry;
 use tribune_client::session::{self, Session};
 use tribune_client::{ApiClient, Reply};
@@ -33,6 +34,10 @@ pub struct Report {
     /// Whether it has begun to use those. `None`: it is of release 0.2.0 or earlier.
     #[serde(default)]
     pub(crate) has_started: Option<bool>,
+    /// How many processes with its id have failed or were killed with those keys, one after the other. The [`Reporter`]
+    /// fills this in.
+    #[serde(default)]
+    pub(crate) crashes: u8,
     /// The keys and prefixes that it reads in its own datacenter.
     pub(crate) reads: Vec<What>,
 }
@@ -55,12 +60,30 @@ pub(crate) struct Reporter {
     session: Option<Session>,
     /// `None` while the session may have ended.
     pub(crate) session_id: watch::Sender<Option<String>>,
+    predecessor: Predecessor,
+    /// From then on, its crash is forgotten.
+    forgets_at: Instant,
+}
+
+/// The last process with the same id. It leaves its report only if it fails or is killed.
+#[derive(Debug)]
+enum Predecessor {
+    Unread,
+    None,
+    Crashed(Report),
 }
 
 impl Reporter {
     pub(crate) fn new(address: &Address) -> Self {
         let key = reports_of(&address.name) + &address.id;
-        Self { address: address.clone(), key, session: None, session_id: watch::Sender::new(None) }
+        Self {
+            address: address.clone(),
+            key,
+            session: None,
+            session_id: watch::Sender::new(None),
+            predecessor: Predecessor::Unread,
+            forgets_at: Instant::now() + FAILURE_TTL,
+        }
     }
 
     /// Writes each new report, and the last one again after the session was lost. `stored` gets the result of each attempt.
@@ -101,6 +124,9 @@ impl Reporter {
             };
             tokio::select! {
                 Ok(()) = outbox.changed() => {}
+                () = sleep_until(self.forgets_at), if matches!(self.predecessor, Predecessor::Crashed(_)) => {
+                    self.predecessor = Predecessor::None;
+                }
                 _ = lost => {
                     self.session_id.send_replace(None);
                     if let Some(session) = &self.session && !session.renew().await {
@@ -111,7 +137,24 @@ impl Reporter {
         }
     }
 
+    /// The text of a report, with the crashes that its key has shown.
+    async fn body(&mut self, api: &ApiClient, report: &Report) -> Result<String, String> {
+        if let Predecessor::Unread = self.predecessor {
+            let left = api.read_key(&self.key).await.map_err(|it| it.to_string())?;
+            let left = left.and_then(|it| serde_json::from_slice(&it.value()).ok());
+            self.predecessor = left.map_or(Predecessor::None, Predecessor::Crashed);
+        }
+        let mut report = report.clone();
+        if let Predecessor::Crashed(left) = &self.predecessor
+            && left.seen == report.seen
+        {
+            report.crashes = left.crashes.saturating_add(1);
+        }
+        serde_json::to_string(&report).map_err(|it| it.to_string())
+    }
+
     async fn write(&mut self, api: ApiClient, report: &Report) -> Result<(), String> {
+        let body = self.body(&api, report).await?;
         let name = format!("Report {}", self.key);
         let settings =
             session::Settings { name, ttl: TTL, lock_delay: Duration::ZERO, deletes_keys: true };
@@ -123,7 +166,6 @@ impl Reporter {
         };
         session.api = api;
         self.session_id.send_if_modified(|it| it.replace(session.id.clone()) != *it);
-        let body = serde_json::to_string(report).map_err(|it| it.to_string())?;
         let reply = session.api.put_key(&self.key, &[("acquire", &session.id)], body).await;
         let is_held = reply.and_then(Reply::applied).map_err(|it| it.to_string())?;
         if is_held { Ok(()) } else { Err("another instance has this id".to_owned()) }
@@ -132,9 +174,9 @@ impl Reporter {
     /// Writes a report that outlasts the session.
     async fn leave_behind(&mut self, api: &ApiClient, report: &Report) -> Result<(), String> {
         self.write(api.clone(), report).await?;
-        let query =
-            [("release", self.session.as_ref().map_or("", |it| &it.id)), ("ttl", FAILURE_TTL)];
-        let reply = api.put_key(&self.key, &query, serde_json::json!(report).to_string()).await;
+        let (body, ttl) = (self.body(api, report).await?, duration::format(FAILURE_TTL));
+        let query = [("release", self.session.as_ref().map_or("", |it| &it.id)), ("ttl", &ttl)];
+        let reply = api.put_key(&self.key, &query, body).await;
         reply.map(drop).map_err(|it| it.to_string())
     }
 
@@ -159,4 +201,4 @@ pub(crate) const TTL: Duration = Duration::from_secs(15);
 pub const EXPIRY: Duration = TTL.saturating_add(Duration::from_secs(2));
 
 /// How long the report stays of an instance that has ended with a failure.
-const FAILURE_TTL: &str = "15m";
+const FAILURE_TTL: Duration = Duration::from_mins(15);

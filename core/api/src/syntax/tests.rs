@@ -1,6 +1,6 @@
 use proptest::proptest;
 
-use super::{Lists, check, expand, expand_with};
+use super::{Lists, check, expand, expand_with, is_flag_off};
 
 fn expanded(name: &str, content: impl AsRef<[u8]>) -> String {
     match expand(name, content.as_ref()).unwrap() {
@@ -145,6 +145,27 @@ fn a_value_is_checked_by_its_name_its_previous_value_or_its_beginning() {
             (other, _) => panic!("{key}: {other:?}"),
         }
     }
+}
+
+#[test]
+fn a_flag_is_off_if_no_caller_can_get_true() {
+    let staff = r#"{"var": "staff"}"#;
+    for (default, rule, want) in [
+        ("off", "{}", true),
+        ("on", "{}", false),
+        ("on", r#"{"if": [true, "off", null]}"#, true),
+        ("off", r#"{"fractional": [["on", 0], ["off", 100]]}"#, true),
+        ("on", r#"{"fractional": [["on", 0], ["off", 100]]}"#, false),
+        ("off", r#"{"fractional": [["on", 1], ["off", 99]]}"#, false),
+        ("off", &format!(r#"{{"if": [{staff}, {{"fractional": [["on", 0], ["off"]]}}]}}"#), true),
+        ("off", &format!(r#"{{"if": [{staff}, "on", "off"]}}"#), false),
+        ("off", staff, false),
+    ] {
+        let variants = r#""state": "ENABLED", "variants": {"on": true, "off": false}"#;
+        let flag = format!(r#"{{{variants}, "defaultVariant": "{default}", "targeting": {rule}}}"#);
+        assert_eq!(is_flag_off("flags/a", flag.as_bytes()), want, "{flag}");
+    }
+    assert_eq!(["flags/a", "a"].map(|it| is_flag_off(it, b"false\n")), [true, false]);
 }
 
 proptest! {

@@ -18,7 +18,7 @@ pub enum Subject {
 }
 
 /// An instance at one moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Member {
     /// Its name in messages.
     pub id: String,
@@ -30,14 +30,28 @@ pub struct Member {
     pub reads: Reads,
     /// Whether it has begun to use the current keys. `None`: it does not say, so it may have.
     pub has_started: Option<bool>,
+    /// How many processes with its id have just ended badly with the current keys.
+    pub crashes: usize,
+    /// The key that was written last, among those that it reads.
+    pub newest_key: NewestKey,
+}
+
+/// A key with the index of its last change. The default stands for none.
+#[derive(Clone, Debug, Default)]
+pub struct NewestKey {
+    /// Its name.
+    pub key: String,
+    /// Its `ModifyIndex`.
+    pub index: u64,
 }
 
 /// How an instance fares with the current keys.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum Condition {
     /// It has passed its trial, or passes its health checks.
     Well,
     /// It has not seen the keys, or waits for its turn or for the end of its trial.
+    #[default]
     Unfinished,
     /// It cannot use them, for this reason.
     Waiting(String),
@@ -75,6 +89,8 @@ pub(super) struct Group {
     instances_min: usize,
     /// How each instance has fared with the keys before the write.
     earlier: BTreeMap<String, Earlier>,
+    /// How many of their predecessors have crashed with those keys.
+    earlier_crashes: usize,
     /// Whether any of them ran then.
     has_run_earlier: bool,
     /// Those of them that have to run, or to be replaced.
@@ -133,6 +149,7 @@ impl Group {
             subject,
             instances_min: policy.instances_min,
             earlier: BTreeMap::new(),
+            earlier_crashes: 0,
             has_run_earlier: members.iter().any(|it| it.session.is_some()),
             expected: BTreeSet::new(),
             known: BTreeMap::new(),
@@ -155,15 +172,17 @@ impl Group {
     }
 
     fn add_earlier(&mut self, member: &Member, unchanged_since: Option<u64>) {
-        let Member { id, session, condition, reads, has_started } = member;
+        let Member { id, session, condition, reads, has_started, crashes, .. } = member;
         let earlier = match condition {
             Condition::Well => Earlier::Well,
-            Condition::Unfinished | Condition::Crashed(_) => Earlier::Unknown,
-            Condition::Waiting(_) | Condition::Failed(_) | Condition::Unhealthy(_) => {
-                Earlier::Failing
-            }
+            Condition::Unfinished => Earlier::Unknown,
+            Condition::Waiting(_)
+            | Condition::Failed(_)
+            | Condition::Crashed(_)
+            | Condition::Unhealthy(_) => Earlier::Failing,
         };
         self.earlier.insert(id.clone(), earlier);
+        self.earlier_crashes += crashes;
         if let Some(session) = session {
             // The current keys are still the earlier ones.
             let has_started = has_started.is_none_or(|it| it && *reads != Reads::Changes);
@@ -303,8 +322,17 @@ impl Group {
         if !self.has_run_earlier {
             return Some(format!("no instance of {} ran on the earlier keys", self.name()));
         }
-        (count(Earlier::Well) < count(Earlier::Failing))
+        (count(Earlier::Well) < count(Earlier::Failing) + self.earlier_crashes)
             .then(|| format!("{} has failed with the earlier keys too", self.name()))
+    }
+
+    /// Whether an instance ran well on the earlier keys.
+    pub(super) fn was_well(&self) -> bool {
+        self.earlier.values().any(|it| *it == Earlier::Well)
+    }
+
+    pub(super) const fn unhealthy(&self) -> usize {
+        self.unhealthy
     }
 
     pub(super) fn progress(&self) -> String {

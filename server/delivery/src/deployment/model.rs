@@ -161,7 +161,7 @@ impl World {
         verdict: Verdict,
     ) -> Result<Stage, &'static str> {
         match verdict {
-            Verdict::Passed => {}
+            Verdict::Passed { .. } => {}
             Verdict::RollBack(_) => return Ok(Stage::RollingBack),
             Verdict::Unverified(_) => return Ok(Stage::Exited(1)),
         }

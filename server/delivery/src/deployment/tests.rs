@@ -1,10 +1,13 @@
 use std::time::Duration;
 
-use super::{Condition, Deployment, Folder, Member, Observation, Policy, Reads, Subject, Timing};
+use super::{
+    Condition, Deployment, Folder, Member, NewestKey, Observation, Policy, Reads, Subject, Timing,
+};
 use crate::report::Failure;
 
 /// A letter is an instance that is well, and a capital one that is on trial. The sign after it says something else:
-/// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `-` it is unhealthy.
+/// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `-` it is unhealthy,
+/// `*` a predecessor has crashed, `+` it reads a key with a high index.
 fn members(word: &str, reads: Reads) -> Vec<Member> {
     let mut members = Vec::<Member>::new();
     for sign in word.chars() {
@@ -15,6 +18,8 @@ fn members(word: &str, reads: Reads) -> Vec<Member> {
             }
             ('!', Some(it)) => it.condition = Condition::Failed("fatal".into()),
             ('-', Some(it)) => (it.condition, it.session) = (Condition::Unhealthy(9), None),
+            ('*', Some(it)) => it.crashes += 1,
+            ('+', Some(it)) => it.newest_key = NewestKey { key: "common/x".into(), index: 9 },
             ('_', _) => {}
             _ => members.push(Member {
                 id: sign.to_lowercase().to_string(),
@@ -26,6 +31,7 @@ fn members(word: &str, reads: Reads) -> Vec<Member> {
                 },
                 reads,
                 has_started: Some(true),
+                ..Member::default()
             }),
         }
     }
@@ -66,6 +72,8 @@ fn a_verdict_follows_the_instances() {
         ("abc aBC aBC aBC aBC aBC aBC aBC aBC", "RollBack(\"the time is up"),
         ("abc abc ab abc ab abc ab abc ab", "RollBack(\"the time is up"),
         ("a a b c d e f g h", "RollBack(\"the time is up: instances keep ending"),
+        ("a A A+!", "Unverified(\"a has failed: fatal, but another writer has changed common/x"),
+        ("a+ A+ A+!", "RollBack"),
         ("abc ? ? ? ? ? ? ?", "Unverified(\"the time is up: outage"),
     ] {
         let verdict = verdict(words, None);
@@ -84,6 +92,9 @@ fn what_the_earlier_keys_have_caused_does_not_count_against_a_correction() {
         ("a!B A!B", "but shop has failed with the earlier keys too"),
         ("abc a~b~C C!", "but shop has failed with the earlier keys too"),
         ("a!bc AB!C", "RollBack"),
+        ("a** A!", "but shop has failed with the earlier keys too"),
+        ("a* A!", "RollBack"),
+        ("A A!", "No instance had passed its trial with the earlier keys either"),
         // Its last report is unknown.
         ("ab a.b b b b b", "Unverified(\"a has been missing"),
     ] {
@@ -96,6 +107,6 @@ fn what_the_earlier_keys_have_caused_does_not_count_against_a_correction() {
 fn a_run_without_changes_counts_what_has_failed_since_the_keys_were_written() {
     let late = verdict("ab- ab- ab- ab- ab-", Some(8));
     assert!(late.contains("Unverified(\"b has been missing or unhealthy"), "{late}");
-    assert_eq!(verdict("ab- ab- ab- ab-", Some(9)), "Some(Passed)");
+    assert_eq!(verdict("ab- ab- ab- ab-", Some(9)), "Some(Passed { unhealthy: 1 })");
     assert!(verdict("ab ab a a a a", Some(9)).contains("Unverified(\"b has been missing"));
 }

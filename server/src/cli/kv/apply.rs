@@ -64,7 +64,10 @@ impl Apply {
         let folder = folder(&self.prefix)?;
         let source = self.source.read(root, &folder).map_err(|it| refused(&it))?;
         if source.keys.is_empty() {
-            return Err(refused(&[format!("{} is empty", root.display())]));
+            return Err(refused(&[format!(
+                "{} is empty, or all its files are skipped",
+                root.display()
+            )]));
         }
         let mut client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
@@ -160,9 +163,12 @@ impl Apply {
             .extend(changes.iter().filter_map(|it| Some((it.key.clone(), it.new.as_ref()?.index))));
         let compare = |stored| self.compare(source, stored, folder);
         match watch.run(folder, indexes, compare, terminal).await {
-            Verdict::Passed if self.verification.is_off() => Ok(()),
-            Verdict::Passed => {
-                terminal.line("Success! The instances are well");
+            Verdict::Passed { .. } if self.verification.is_off() => Ok(()),
+            Verdict::Passed { unhealthy } => {
+                let exception =
+                    format!(", except {unhealthy} that fail their checks and do not count");
+                let exception = if unhealthy == 0 { "" } else { &exception };
+                terminal.line(format!("Success! The instances are well{exception}"));
                 Ok(())
             }
             Verdict::Unverified(cause) if changes.is_empty() => Err(format!(

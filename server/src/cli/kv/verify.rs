@@ -247,7 +247,7 @@ impl Service {
                 session: since.is_none().then(|| id.clone()),
                 condition: since.map_or(Condition::Well, Condition::Unhealthy),
                 reads,
-                has_started: None,
+                ..Member::default()
             };
             self.members.insert(id, member);
         }

@@ -119,4 +119,6 @@ fn backups_and_the_folders_of_version_control_are_not_published() {
         shop.keys("app/"),
         "app/db.yml.bak app/db//api app/db/hosts[0] app/db/hosts[1]/name "
     );
+    apply("-expand-lists -exclude=*.md").ends(0, "+++ app/A");
+    apply("-expand-lists -exclude=*.md -exclude=.env -prune").ends(0, "No changes");
 }

@@ -125,6 +125,45 @@ fn a_correction_is_written_while_no_instance_runs() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn the_keys_of_a_crash_loop_are_not_restored_although_an_instance_is_well_between_crashes() {
+    let shop = Shop::start();
+    shop.place.write("run", "until [ -e crash ]; do sleep 0.1; done; rm crash; exit 3");
+    for ids in [[1, 1, 1], [2, 3, 4]] {
+        shop.deploy(&format!("1{}", ids[0]), "").ends(0, "written");
+        let start = |id| {
+            let running =
+                instance(&shop.place, &shop.all.client, id, "-min-healthy-time=1s", "sh run");
+            expect_states(&shop.all.client, "applied", 1);
+            running
+        };
+        for id in &ids[..2] {
+            let running = start(*id);
+            shop.place.write("crash", "");
+            running.ends(3, "");
+        }
+        let _running = start(ids[2]);
+        shop.deploy("bad", "-verify=shop").ends(1, "shop has failed with the earlier keys too");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_failure_after_the_change_of_a_shared_key_rolls_no_deployment_back() {
+    let shop = Shop::start();
+    shop.all.client.put("/v1/kv/common/code", "0");
+    shop.place.write("run", "[ $code = 0 ] && exec sleep 600");
+    let flags = "-prefix=common/ -fall-back -min-healthy-time=1s";
+    let _running = instance(&shop.place, &shop.all.client, 1, flags, "sh run");
+    expect_states(&shop.all.client, "applied", 1);
+    let deployment = shop.deploy("20", "-verify=shop -soak=10m");
+    deployment.expect("watching");
+    shop.all.client.put("/v1/kv/common/code", "1");
+    deployment.ends(1, "but another writer has changed common/code");
+    assert_eq!(shop.get("shop/pool"), "20");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_cancelled_deployment_and_its_successor_agree_about_the_folder() {
     let shop = Shop::start();
     let _instances = shop.start_instances("");
@@ -186,6 +225,6 @@ fn a_killed_deployment_that_runs_again_finds_the_unhealthy_instances() {
 
     // They were unhealthy before these keys, so neither run counts them.
     for _ in 0..2 {
-        shop.deploy("30", "-service=web -soak=1s").ends(0, "unhealthy already");
+        shop.deploy("30", "-service=web -soak=1s").ends(0, "except 2 that fail their checks");
     }
 }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use tribune_ui::page::KillSwitch;
 
 use super::flag::{Flag, Variants};
+use super::rule::operation;
 use super::split::share;
 use super::text;
 use super::value;
@@ -72,12 +73,36 @@ pub(crate) fn kill_switch(flag: Flag<'_>) -> Option<KillSwitch> {
     flag.values.values().all(Value::is_boolean).then_some(switch)
 }
 
-/// Whether the flag is as "Turn off" or "Disable" leave it.
+/// Whether the flag is disabled, or false for each caller.
 pub(crate) fn is_off(flag: Flag<'_>) -> bool {
     match flag {
         Flag::Constant(value) => *value == false,
-        Flag::Variants(it) if !it.is_enabled => true,
-        Flag::Variants(_) => kill_switch(flag).is_some_and(|it| it != KillSwitch::TurnOff),
+        Flag::Variants(it) => {
+            !it.is_enabled || is_always_false(it, it.targeting.unwrap_or(&Value::Null))
+        }
+    }
+}
+
+/// Whether a rule selects only variants that are false. This follows `if` and `fractional`, and takes all else for unknown.
+fn is_always_false(flag: Variants<'_>, rule: &Value) -> bool {
+    let is_false = |it: &Value| is_always_false(flag, it);
+    match operation(rule) {
+        None if rule.is_null() => flag.default.is_some_and(|it| *it.1 == false),
+        None => flag.values.get(&*value::text(rule)).is_some_and(|it| *it == false),
+        Some(("if", [Value::Bool(true), result, ..])) => is_false(result),
+        Some(("if", arguments)) => {
+            let (cases, otherwise) = arguments.as_chunks();
+            cases.iter().all(|[_, result]| is_false(result))
+                && is_false(otherwise.first().unwrap_or(&Value::Null))
+        }
+        // A caller without a targeting key gets the default variant.
+        Some(("fractional", arguments)) => {
+            let mut shares = arguments.iter().filter(|it| it.is_array());
+            shares.all(|it| {
+                share(it).is_some_and(|(variant, weight)| weight == 0 || is_false(variant))
+            }) && is_false(&Value::Null)
+        }
+        Some(_) => false,
     }
 }
 

@@ -242,6 +242,7 @@ impl Instances {
                 },
                 reads: if has_changes { Reads::Changes } else { Reads::Unchanged },
                 has_started: Some(is_current && report.has_started),
+                ..Member::default()
             });
         }
         members

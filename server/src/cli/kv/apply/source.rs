@@ -1,6 +1,7 @@
 //! The keys that a directory stands for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::Path;
 
 use clap::Args;
@@ -34,7 +35,9 @@ pub(super) struct Source {
     pub(super) is_expanded: bool,
     exclusions: Exclusions,
     /// The prefixes that the settings of excluded files would have.
-    excluded: Vec<String>,
+    excluded_prefixes: Vec<String>,
+    /// The settings of an excluded `.env`, which share their folder with other keys.
+    excluded_keys: BTreeSet<String>,
 }
 
 /// The value that the directory has for a key.
@@ -51,17 +54,18 @@ impl SourceOptions {
         let exclusions = Exclusions::new(&self.exclude).map_err(|it| vec![it])?;
         let directory = directory::read(root, &exclusions).map_err(|it| vec![it])?;
         let origin = |name: &str| root.join(name).display().to_string();
-        let excluded =
-            directory.excluded.iter().filter(|it| self.settings(folder, it, b"").is_some());
         let mut source = Source {
             keys: BTreeMap::new(),
             empty: directory.empty_folders.iter().map(|it| (it.clone(), origin(it))).collect(),
             warnings: directory.warnings,
             is_expanded: self.expand || self.expand_lists,
             exclusions,
-            // The settings of `.env` cannot be told from the other keys of its folder.
-            excluded: excluded.filter(|it| !is_nameless(it)).map(|it| prefix_of(it)).collect(),
+            excluded_prefixes: Vec::new(),
+            excluded_keys: BTreeSet::new(),
         };
+        for name in &directory.excluded {
+            self.exclude_settings(root, folder, name, &mut source);
+        }
         let mut errors = Vec::new();
         for (name, content) in directory.files {
             let origin = origin(&name);
@@ -95,6 +99,21 @@ impl SourceOptions {
         if errors.is_empty() { Ok(source) } else { Err(errors) }
     }
 
+    /// Keeps the settings of an excluded file from being pruned.
+    fn exclude_settings(&self, root: &Path, folder: &str, name: &str, source: &mut Source) {
+        if self.settings(folder, name, b"").is_none() {
+            return;
+        }
+        let path = root.join(name);
+        let content = (is_nameless(name) && path.is_file()).then(|| fs::read(path).ok()).flatten();
+        match content.and_then(|it| self.settings(folder, name, &it)?.ok()) {
+            Some(settings) => {
+                source.excluded_keys.extend(settings.iter().map(|it| prefix_of(name) + &it.path));
+            }
+            None => source.excluded_prefixes.push(prefix_of(name)),
+        }
+    }
+
     /// `None`: the file stays whole.
     fn settings(
         &self,
@@ -113,7 +132,9 @@ impl SourceOptions {
 impl Source {
     /// Why the directory does not decide about the key with this name.
     pub(super) fn exclusion(&self, name: &str) -> Option<Exclusion> {
-        if self.excluded.iter().any(|it| name.starts_with(it)) {
+        if self.excluded_keys.contains(name)
+            || self.excluded_prefixes.iter().any(|it| name.starts_with(it))
+        {
             return Some(Exclusion::Requested);
         }
         self.exclusions.find(name, false)

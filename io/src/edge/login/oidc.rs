@@ -102,9 +102,9 @@ fn token<'a>(tokens: &'a Value, name: &str) -> Result<&'a str, String> {
 }
 
 fn refused_code(description: &str) -> String {
+    let usual = "it is used, has expired, or belongs to another login";
     if description.is_empty() {
-        return "the provider refuses the code: it is used, has expired, or belongs to another login"
-            .to_owned();
+        return format!("the provider refuses the code: {usual}");
     }
-    format!("the provider refuses the code: {description:?}")
+    format!("the provider refuses the code with {description:?}. Most often, {usual}")
 }

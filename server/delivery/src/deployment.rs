@@ -258,8 +258,10 @@ impl Deployment {
     }
 
     fn roll_back(&self, cause: String) -> Verdict {
+        if self.policy.unchanged_since.is_some() {
+            return Verdict::Unverified(cause);
+        }
         match self.groups.iter().find_map(Group::objection) {
-            _ if self.policy.unchanged_since.is_some() => Verdict::Unverified(cause),
             Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
             None if self.groups.iter().all(Group::was_well) => Verdict::RollBack(cause),
             None => Verdict::RollBack(format!(

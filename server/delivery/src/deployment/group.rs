@@ -267,21 +267,19 @@ impl Group {
             if self.earlier.contains_key(id) {
                 self.expected.insert(id.clone());
             }
+            if let Condition::Waiting(why) = condition {
+                self.unfinished.insert(id.clone(), Some(why.clone()));
+            } else if *condition != Condition::Well {
+                self.unfinished.insert(id.clone(), None);
+            }
         }
         match condition {
             Condition::Crashed(_) if earlier.is_none() => {}
             Condition::Failed(why) | Condition::Crashed(why) => {
-                self.unfinished.extend(session.as_ref().map(|_| (id.clone(), None)));
                 let is_of_changes = record.reads == Reads::Changes;
                 return Some(Fault { cause: format!("{id} has failed: {why}"), is_of_changes });
             }
             Condition::Unhealthy(_) => self.unhealthy += 1,
-            Condition::Unfinished if session.is_some() => {
-                self.unfinished.insert(id.clone(), None);
-            }
-            Condition::Waiting(why) if session.is_some() => {
-                self.unfinished.insert(id.clone(), Some(why.clone()));
-            }
             Condition::Well | Condition::Unfinished | Condition::Waiting(_) => {}
         }
         None

@@ -190,11 +190,7 @@ impl Apply {
 
     fn compare(&self, source: &Source, stored: Vec<Pair>, folder: &str) -> Folder {
         let indexes = stored.iter().map(|it| (it.key.clone(), it.modify_index)).collect();
-        let changes = self.rules.plan(source, stored, folder).changes.into_iter();
-        Folder {
-            indexes,
-            surplus: changes.filter(|it| it.new.is_none()).map(|it| it.key).collect(),
-        }
+        Folder { indexes, surplus: self.rules.surplus(source, stored, folder) }
     }
 }
 

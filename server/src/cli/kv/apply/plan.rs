@@ -42,8 +42,7 @@ pub(super) struct Plan {
 
 impl Rules {
     pub(super) fn plan(&self, source: &Source, stored: Vec<Pair>, folder: &str) -> Plan {
-        let named = |it: Pair| Some((it.key.strip_prefix(folder)?.to_owned(), it));
-        let stored: BTreeMap<_, _> = stored.into_iter().filter_map(named).collect();
+        let stored = by_name(stored, folder);
         let mut plan = Plan::default();
         for (name, wanted) in &source.keys {
             self.plan_write(format!("{folder}{name}"), wanted, stored.get(name), &mut plan);
@@ -52,6 +51,15 @@ impl Rules {
             self.plan_deletions(source, &stored, folder, &mut plan);
         }
         plan
+    }
+
+    /// The keys that a plan would delete.
+    pub(super) fn surplus(&self, source: &Source, stored: Vec<Pair>, folder: &str) -> Vec<String> {
+        let mut plan = Plan::default();
+        if self.prune {
+            self.plan_deletions(source, &by_name(stored, folder), folder, &mut plan);
+        }
+        plan.changes.into_iter().map(|it| it.key).collect()
     }
 
     fn plan_write(&self, key: String, wanted: &Wanted, stored: Option<&Pair>, plan: &mut Plan) {
@@ -168,4 +176,10 @@ impl Plan {
         self.spared += 1;
         self.warnings.push(warning);
     }
+}
+
+/// The keys by their names below the folder.
+fn by_name(stored: Vec<Pair>, folder: &str) -> BTreeMap<String, Pair> {
+    let named = |it: Pair| Some((it.key.strip_prefix(folder)?.to_owned(), it));
+    stored.into_iter().filter_map(named).collect()
 }

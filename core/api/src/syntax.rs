@@ -40,7 +40,7 @@ pub struct Setting {
 
 /// What becomes of a list in a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Lists {
+pub enum ListFormat {
     /// One setting, whose value is JSON.
     Json,
     /// Settings for each item, named as Spring binds them: `hosts[0]`.
@@ -74,17 +74,17 @@ pub fn is_flag_off(key: &str, value: &[u8]) -> bool {
 
 /// The settings of a file, with lists as JSON. `None`: its name stands for no format with settings.
 pub fn expand(name: &str, content: &[u8]) -> Option<Result<Vec<Setting>, String>> {
-    expand_with(name, content, Lists::Json)
+    expand_with(name, content, ListFormat::Json)
 }
 
 /// Like [`expand`], with a choice for lists.
 pub fn expand_with(
     name: &str,
     content: &[u8],
-    lists: Lists,
+    lists: ListFormat,
 ) -> Option<Result<Vec<Setting>, String>> {
     let format = Format::of_name(name)?;
-    let split: fn(&str, Lists) -> _ = match format {
+    let split: fn(&str, ListFormat) -> _ = match format {
         Format::Json => |it, lists| tree::settings(events::json(it)?, lists),
         Format::Yaml => |it, lists| tree::settings(events::yaml(it), lists),
         Format::Properties => |it, _| properties::settings(it),

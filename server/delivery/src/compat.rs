@@ -9,7 +9,7 @@ pub mod verify {
 
     pub use crate::deployment::Timing;
     use crate::deployment::{
-        Condition, Deployment, Folder, Member, Observation, Policy, Reads, Subject, Verdict,
+        Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Reads, Subject, Verdict,
     };
     use crate::report::Failure;
 
@@ -27,9 +27,9 @@ pub mod verify {
         pub fn new(timing: Timing, before: &[Census]) -> Self {
             let report_expiry = Duration::ZERO;
             let policy = Policy { timing, report_expiry, instances_min: 0, unchanged_since: None };
-            let group = |it| (Subject::Service("the service".to_owned()), members(it));
+            let group = |it| (Subject::Service("the service".to_owned()), statuses(it));
             let deployment = Deployment::new(policy, before.iter().map(group).collect());
-            Self(deployment.expect("all members read the changes"))
+            Self(deployment.expect("all instances read the changes"))
         }
 
         pub fn observe(
@@ -44,7 +44,7 @@ pub mod verify {
             let verdict = match all {
                 Ok(all) => {
                     let (groups, folder) =
-                        (all.iter().map(members).collect(), Some(Folder::default()));
+                        (all.iter().map(statuses).collect(), Some(Folder::default()));
                     self.0.observe(&Observation { groups, leader: String::new(), folder }, now)
                 }
                 Err(why) => self.0.on_error(&Failure::Outage(why.to_owned()), now),
@@ -60,15 +60,15 @@ pub mod verify {
         }
     }
 
-    fn members(census: &Census) -> Vec<Member> {
-        let member = |(n, id): (usize, &String)| Member {
+    fn statuses(census: &Census) -> Vec<InstanceStatus> {
+        let status = |(n, id): (usize, &String)| InstanceStatus {
             id: id.clone(),
             session: Some(id.clone()),
             condition: if n < census.unfinished { Condition::Unfinished } else { Condition::Well },
             reads: Reads::Changes,
-            ..Member::default()
+            ..InstanceStatus::default()
         };
-        census.present.iter().enumerate().map(member).collect()
+        census.present.iter().enumerate().map(status).collect()
     }
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tribune_base::duration;
 
 use crate::report::Failure;
-pub use group::{Condition, Member, NewestKey, Reads, Subject};
+pub use group::{Condition, InstanceStatus, NewestKey, Reads, Subject};
 use group::{Fault, Group};
 pub use soak::Soak;
 
@@ -56,7 +56,7 @@ pub struct Policy {
 #[derive(Debug, Default)]
 pub struct Observation {
     /// The instances of each subject.
-    pub groups: Vec<Vec<Member>>,
+    pub groups: Vec<Vec<InstanceStatus>>,
     /// The address of the leader.
     pub leader: String,
     /// Only a whole reading has it.
@@ -111,11 +111,14 @@ impl Deployment {
     /// # Errors
     ///
     /// The instances of a subject read none of the keys, so nothing is to be written.
-    pub fn new(policy: Policy, before: Vec<(Subject, Vec<Member>)>) -> Result<Self, String> {
+    pub fn new(
+        policy: Policy,
+        before: Vec<(Subject, Vec<InstanceStatus>)>,
+    ) -> Result<Self, String> {
         let (mut groups, mut written_at) = (Vec::new(), 0);
-        for (subject, members) in before {
-            written_at = members.iter().map(|it| it.newest_key.index).fold(written_at, u64::max);
-            groups.push(Group::new(subject, &members, &policy)?);
+        for (subject, statuses) in before {
+            written_at = statuses.iter().map(|it| it.newest_key.index).fold(written_at, u64::max);
+            groups.push(Group::new(subject, &statuses, &policy)?);
         }
         Ok(Self {
             policy,
@@ -201,8 +204,8 @@ impl Deployment {
 
     fn judge(&mut self, seen: &Observation, now: Duration) -> Option<Result<(), Fault>> {
         let mut faults = Vec::new();
-        for (group, members) in self.groups.iter_mut().zip(&seen.groups) {
-            faults.extend(group.update(members, self.policy.timing.grace, now));
+        for (group, statuses) in self.groups.iter_mut().zip(&seen.groups) {
+            faults.extend(group.update(statuses, self.policy.timing.grace, now));
         }
         if let Some(fault) = Fault::gravest(faults) {
             self.soak.reset();

@@ -9,7 +9,7 @@ use tribune_client::rows::{Rows, Update};
 use tribune_client::{ApiClient, Reply, RequestError};
 
 use crate::data::{Answer, Part};
-use crate::deployment::{Condition, Member, NewestKey, Reads};
+use crate::deployment::{Condition, InstanceStatus, NewestKey, Reads};
 use crate::feed::read::{Failure, Reader};
 use crate::progress::State;
 use crate::report::Report;
@@ -216,9 +216,9 @@ impl Reports {
     }
 
     /// All reports as a deployment sees them, also those of instances that have ended.
-    pub fn members(&self, reads: impl Fn(&Instance) -> Reads) -> Vec<Member> {
+    pub fn statuses(&self, reads: impl Fn(&Instance) -> Reads) -> Vec<InstanceStatus> {
         let listed: BTreeSet<_> = self.all().map(|it| &it.id).collect();
-        let mut members = Vec::new();
+        let mut statuses = Vec::new();
         for instance in self.by_id.values().chain(self.deleted.values()) {
             let Instance { id, report, is_current } = instance;
             let condition = match &report.state {
@@ -231,7 +231,7 @@ impl Reports {
                 State::Waiting(why) => Condition::Waiting(why.clone()),
             };
             let version = self.versions.get(&report.reads);
-            members.push(Member {
+            statuses.push(InstanceStatus {
                 id: id.clone(),
                 session: self.sessions.get(id).cloned(),
                 condition,
@@ -241,7 +241,7 @@ impl Reports {
                 newest_key: version.map(|it| it.newest_key.clone()).unwrap_or_default(),
             });
         }
-        members
+        statuses
     }
 
     async fn version(&mut self, keys: &[What]) -> Result<Version, Failure> {

@@ -12,11 +12,11 @@ pub(crate) type Events<'a> = Box<dyn Iterator<Item = (Result<Event<'a>, String>,
 
 /// The documents of a text follow each other like the items of a list.
 pub(crate) enum Event<'a> {
-    Scalar(Scalar<'a>, Properties),
+    Scalar(Scalar<'a>, NodeProperties),
     /// The items follow, and then `End`.
-    List(Properties),
+    List(NodeProperties),
     /// Keys and values follow in turn, and then `End`.
-    Map(Properties),
+    Map(NodeProperties),
     End,
     /// Stands for the node with this anchor.
     Alias(usize),
@@ -30,7 +30,7 @@ pub(crate) struct Scalar<'a> {
 
 /// What YAML can write before a node.
 #[derive(Default)]
-pub(crate) struct Properties {
+pub(crate) struct NodeProperties {
     /// Zero: it has none.
     pub(crate) anchor: usize,
     /// Without its leading `!` or `!!`.
@@ -56,7 +56,7 @@ pub(crate) fn unchecked_yaml(text: &str) -> Events<'_> {
 /// `None`: the event only marks the bounds of a document.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the parser may add variants")]
 fn converted(event: YamlEvent<'_>) -> Option<Event<'_>> {
-    let properties = Properties {
+    let properties = NodeProperties {
         anchor: event.anchor_id().unwrap_or_default(),
         tag: event.tag().map(|it| it.suffix().to_owned()),
     };
@@ -81,13 +81,14 @@ pub(super) fn json(text: &str) -> Result<Events<'_>, String> {
         return Err(format!("line {}: {why}", error.line()));
     }
     let (mut rest, mut line) = (text, 1);
-    let scalar = |text, is_plain| Event::Scalar(Scalar { text, is_plain }, Properties::default());
+    let scalar =
+        |text, is_plain| Event::Scalar(Scalar { text, is_plain }, NodeProperties::default());
     Ok(checked(Box::new(std::iter::from_fn(move || {
         let (gap, token) = rest.split_at(rest.find(|it| !" \t\n,:".contains(it))?);
         line += gap.matches('\n').count();
         let (event, len) = match token.as_bytes()[0] {
-            b'{' => (Event::Map(Properties::default()), 1),
-            b'[' => (Event::List(Properties::default()), 1),
+            b'{' => (Event::Map(NodeProperties::default()), 1),
+            b'[' => (Event::List(NodeProperties::default()), 1),
             b'}' | b']' => (Event::End, 1),
             b'"' => {
                 let mut strings = Deserializer::from_str(token).into_iter::<String>();

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::events::{DEPTH_MAX, Event, Events, Properties, Scalar};
-use super::{Lists, Setting};
+use super::events::{DEPTH_MAX, Event, Events, NodeProperties, Scalar};
+use super::{ListFormat, Setting};
 
 struct Node {
     kind: Kind,
@@ -35,7 +35,7 @@ struct Reader<'a> {
 
 /// The settings that are found so far.
 struct Leaves {
-    lists: Lists,
+    lists: ListFormat,
     settings: Vec<Setting>,
     /// The bytes of all paths.
     names_len: usize,
@@ -44,7 +44,7 @@ struct Leaves {
 /// The limit for aliases, and that for the names of all leaves.
 const SIZE_MAX: usize = 16 << 20;
 
-pub(super) fn settings(events: Events<'_>, lists: Lists) -> Result<Vec<Setting>, String> {
+pub(super) fn settings(events: Events<'_>, lists: ListFormat) -> Result<Vec<Setting>, String> {
     let mut documents = Reader { events, anchors: BTreeMap::new(), aliased: 0 }.nodes()?;
     documents.retain(|it| !matches!(it.kind, Kind::Null));
     let mut leaves = Leaves { lists, settings: Vec::new(), names_len: 0 };
@@ -65,7 +65,7 @@ impl Reader<'_> {
         let mut nodes = Vec::new();
         while let Some((event, line)) = self.events.next() {
             let failed = |why: &str| format!("line {line}: {why}");
-            let (kind, Properties { anchor, tag }) = match event.map_err(|it| failed(&it))? {
+            let (kind, NodeProperties { anchor, tag }) = match event.map_err(|it| failed(&it))? {
                 Event::End => break,
                 Event::Alias(it) => {
                     nodes.push(self.alias(it).map_err(failed)?);
@@ -99,7 +99,7 @@ impl Reader<'_> {
     }
 }
 
-fn scalar(scalar: Scalar<'_>, properties: &Properties) -> Kind {
+fn scalar(scalar: Scalar<'_>, properties: &NodeProperties) -> Kind {
     let text = scalar.text.into_owned();
     match &*text {
         _ if !scalar.is_plain || properties.tag.as_deref() == Some("str") => Kind::Text(text),
@@ -141,7 +141,7 @@ impl Leaves {
         let value = match &node.kind {
             Kind::Null => String::new(),
             Kind::Word(text) | Kind::Text(text) => text.clone(),
-            Kind::List(_) if self.lists == Lists::Json => node.json(),
+            Kind::List(_) if self.lists == ListFormat::Json => node.json(),
             Kind::List(items) if items.is_empty() => String::new(),
             Kind::List(items) => {
                 let name = path.unwrap_or_default();

@@ -19,7 +19,7 @@ pub enum Subject {
 
 /// An instance at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct Member {
+pub struct InstanceStatus {
     /// Its name in messages.
     pub id: String,
     /// Tells this process from an earlier one with the same id. `None`: it has ended, or fails its health checks.
@@ -142,7 +142,7 @@ impl Group {
     /// Takes the instances before the write.
     pub(super) fn new(
         subject: Subject,
-        members: &[Member],
+        statuses: &[InstanceStatus],
         policy: &Policy,
     ) -> Result<Self, String> {
         let mut group = Self {
@@ -150,7 +150,7 @@ impl Group {
             instances_min: policy.instances_min,
             earlier: BTreeMap::new(),
             earlier_crashes: 0,
-            has_run_earlier: members.iter().any(|it| it.session.is_some()),
+            has_run_earlier: statuses.iter().any(|it| it.session.is_some()),
             expected: BTreeSet::new(),
             known: BTreeMap::new(),
             present: BTreeMap::new(),
@@ -160,8 +160,8 @@ impl Group {
             has_lost_any: false,
             warnings: Vec::new(),
         };
-        for member in members.iter().filter(|it| it.reads != Reads::Nothing) {
-            group.add_earlier(member, policy.unchanged_since);
+        for status in statuses.iter().filter(|it| it.reads != Reads::Nothing) {
+            group.add_earlier(status, policy.unchanged_since);
         }
         if group.present.is_empty() && group.has_run_earlier {
             let name = group.name();
@@ -171,8 +171,8 @@ impl Group {
         Ok(group)
     }
 
-    fn add_earlier(&mut self, member: &Member, unchanged_since: Option<u64>) {
-        let Member { id, session, condition, reads, has_started, crashes, .. } = member;
+    fn add_earlier(&mut self, status: &InstanceStatus, unchanged_since: Option<u64>) {
+        let InstanceStatus { id, session, condition, reads, has_started, crashes, .. } = status;
         let earlier = match condition {
             Condition::Well => Earlier::Well,
             Condition::Unfinished => Earlier::Unknown,
@@ -221,17 +221,17 @@ impl Group {
     /// Takes the instances as they are now. Returns a fault that ends the deployment.
     pub(super) fn update(
         &mut self,
-        members: &[Member],
+        statuses: &[InstanceStatus],
         grace: Duration,
         now: Duration,
     ) -> Option<Fault> {
         let before = std::mem::take(&mut self.present);
         (self.unfinished, self.unhealthy) = (BTreeMap::new(), 0);
-        let mut faults: Vec<_> = members.iter().filter_map(|it| self.add(it)).collect();
+        let mut faults: Vec<_> = statuses.iter().filter_map(|it| self.add(it)).collect();
         self.missing.retain(|it| !self.present.contains_key(&it.id));
         for id in before.into_keys() {
             if !self.present.contains_key(&id) {
-                let has_last_report = members.iter().any(|it| it.id == id);
+                let has_last_report = statuses.iter().any(|it| it.id == id);
                 self.on_gone(id, has_last_report, now);
             }
         }
@@ -249,13 +249,13 @@ impl Group {
     }
 
     /// Returns the failure of the instance.
-    fn add(&mut self, member: &Member) -> Option<Fault> {
-        let Member { id, session, condition, .. } = member;
+    fn add(&mut self, status: &InstanceStatus) -> Option<Fault> {
+        let InstanceStatus { id, session, condition, .. } = status;
         let earlier = self.known.get(id).copied();
         let mut record = earlier.unwrap_or_default();
         // A template that fails may not reach the keys that it has read before.
-        record.reads = record.reads.max(member.reads);
-        record.has_started |= member.has_started.unwrap_or(true);
+        record.reads = record.reads.max(status.reads);
+        record.has_started |= status.has_started.unwrap_or(true);
         if record.reads == Reads::Nothing {
             return None;
         }

@@ -94,7 +94,7 @@ impl World {
             }
             Stage::Watching(deployment, None) => {
                 let seen = Observation {
-                    groups: Vec::from_iter(pipeline.verifies.then(|| self.members(pipeline))),
+                    groups: Vec::from_iter(pipeline.verifies.then(|| self.statuses(pipeline))),
                     leader: self.instances.leader(self.bug),
                     folder: None,
                 };
@@ -115,20 +115,20 @@ impl World {
         Ok(())
     }
 
-    fn members(&self, pipeline: &Pipeline) -> Vec<super::Member> {
-        self.instances.members(pipeline.has_changes(), pipeline.began_at)
+    fn statuses(&self, pipeline: &Pipeline) -> Vec<super::InstanceStatus> {
+        self.instances.statuses(pipeline.has_changes(), pipeline.began_at)
     }
 
     fn begin(&self, pipeline: &mut Pipeline) -> Stage {
         pipeline.began_at = self.instances.now;
-        let mut members = self.members(pipeline);
-        for member in &mut members {
-            pipeline.has_earlier_failure |= matches!(member.condition, Condition::Failed(_));
+        let mut statuses = self.statuses(pipeline);
+        for status in &mut statuses {
+            pipeline.has_earlier_failure |= matches!(status.condition, Condition::Failed(_));
             if self.bug == Some(Bug::ForgetsEarlierFailure) {
-                member.condition = Condition::Unfinished;
+                status.condition = Condition::Unfinished;
             }
         }
-        if self.bug == Some(Bug::RefusesWithoutInstances) && members.is_empty() {
+        if self.bug == Some(Bug::RefusesWithoutInstances) && statuses.is_empty() {
             return Stage::Exited(1);
         }
         let has_expiry = pipeline.verifies && self.bug != Some(Bug::TrustsReports);
@@ -138,7 +138,7 @@ impl World {
             instances_min: 1,
             unchanged_since: (!pipeline.has_changes()).then_some(0),
         };
-        let before = pipeline.verifies.then(|| (Subject::Application("shop".into()), members));
+        let before = pipeline.verifies.then(|| (Subject::Application("shop".into()), statuses));
         Deployment::new(policy, Vec::from_iter(before)).map_or(Stage::Exited(1), Stage::Begun)
     }
 

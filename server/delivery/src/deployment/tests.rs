@@ -1,17 +1,18 @@
 use std::time::Duration;
 
 use super::{
-    Condition, Deployment, Folder, Member, NewestKey, Observation, Policy, Reads, Subject, Timing,
+    Condition, Deployment, Folder, InstanceStatus, NewestKey, Observation, Policy, Reads, Subject,
+    Timing,
 };
 use crate::report::Failure;
 
 /// A letter is an instance that is well, and a capital one that is on trial. The sign after it says something else:
 /// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `-` it is unhealthy,
 /// `*` a predecessor has crashed, `+` it reads a key with a high index.
-fn members(word: &str, reads: Reads) -> Vec<Member> {
-    let mut members = Vec::<Member>::new();
+fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
+    let mut statuses = Vec::<InstanceStatus>::new();
     for sign in word.chars() {
-        match (sign, members.last_mut()) {
+        match (sign, statuses.last_mut()) {
             ('.' | '~', Some(it)) => {
                 (it.condition, it.has_started) = (Condition::Unfinished, Some(false));
                 it.session.take_if(|_| sign == '~');
@@ -21,7 +22,7 @@ fn members(word: &str, reads: Reads) -> Vec<Member> {
             ('*', Some(it)) => it.crashes += 1,
             ('+', Some(it)) => it.newest_key = NewestKey { key: "common/x".into(), index: 9 },
             ('_', _) => {}
-            _ => members.push(Member {
+            _ => statuses.push(InstanceStatus {
                 id: sign.to_lowercase().to_string(),
                 session: Some(sign.to_lowercase().to_string()),
                 condition: if sign.is_uppercase() {
@@ -31,11 +32,11 @@ fn members(word: &str, reads: Reads) -> Vec<Member> {
                 },
                 reads,
                 has_started: Some(true),
-                ..Member::default()
+                ..InstanceStatus::default()
             }),
         }
     }
-    members
+    statuses
 }
 
 /// The first word has the instances before the write, and each further one those of a second. `?` is an outage.
@@ -46,14 +47,14 @@ fn verdict(words: &str, unchanged_since: Option<u64>) -> String {
     let reads = if unchanged_since.is_some() { Reads::Unchanged } else { Reads::Changes };
     let (before, after) = words.split_once(' ').unwrap();
     let subject = Subject::Application("shop".into());
-    let mut deployment = Deployment::new(policy, vec![(subject, members(before, reads))]).unwrap();
+    let mut deployment = Deployment::new(policy, vec![(subject, statuses(before, reads))]).unwrap();
     let mut verdict = None;
     for (word, now) in after.split(' ').zip((0..).map(Duration::from_secs)) {
         assert_eq!(verdict, None, "{words}");
         verdict = if word == "?" {
             deployment.on_error(&Failure::Outage("outage".into()), now)
         } else {
-            let (groups, folder) = (vec![members(word, reads)], Some(Folder::default()));
+            let (groups, folder) = (vec![statuses(word, reads)], Some(Folder::default()));
             deployment.observe(&Observation { groups, leader: String::new(), folder }, now)
         };
     }

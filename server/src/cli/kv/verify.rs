@@ -14,7 +14,8 @@ use tribune_client::follow::BlockingQuery;
 use tribune_client::rows::{Rows, Update};
 use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_delivery::deployment::{
-    Condition, Deployment, Folder, Member, Observation, Policy, Reads, Subject, Timing, Verdict,
+    Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Reads, Subject, Timing,
+    Verdict,
 };
 use tribune_delivery::report::{self, Failure, Instance, Reports};
 
@@ -64,7 +65,7 @@ struct Observer {
 struct Service {
     rows: Rows,
     /// By their ids.
-    members: BTreeMap<String, Member>,
+    statuses: BTreeMap<String, InstanceStatus>,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -107,7 +108,7 @@ impl Watch {
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, String> {
         let service =
-            |it: &String| Service { rows: Rows::health(api, it), members: BTreeMap::new() };
+            |it: &String| Service { rows: Rows::health(api, it), statuses: BTreeMap::new() };
         let mut observer = Observer {
             api: api.clone(),
             all_keys,
@@ -195,7 +196,7 @@ impl Observer {
     }
 
     /// The applications, and then the services.
-    async fn groups(&mut self, is_whole: bool) -> Result<Vec<Vec<Member>>, Failure> {
+    async fn groups(&mut self, is_whole: bool) -> Result<Vec<Vec<InstanceStatus>>, Failure> {
         let Self { all_keys, changed_keys, applications, services, .. } = self;
         let reads = |instance: &Instance| {
             if instance.reads_any(changed_keys) {
@@ -209,13 +210,13 @@ impl Observer {
         let mut groups = Vec::new();
         for reports in applications {
             reports.update(is_whole).await.map_err(|it| reading("the instances", it))?;
-            groups.push(reports.members(reads));
+            groups.push(reports.statuses(reads));
         }
         // A service does not say which keys it reads.
         let reads = if changed_keys.is_empty() { Reads::Unchanged } else { Reads::Changes };
         for service in services {
             service.update(is_whole, reads).await.map_err(|it| reading("the instances", it))?;
-            groups.push(service.members.values().cloned().collect());
+            groups.push(service.statuses.values().cloned().collect());
         }
         Ok(groups)
     }
@@ -230,7 +231,7 @@ impl Service {
     async fn update(&mut self, is_whole: bool, reads: Reads) -> Result<(), Failure> {
         let Update::<Value> { is_whole, changes } = self.rows.next(is_whole).await?;
         if is_whole {
-            self.members.clear();
+            self.statuses.clear();
         }
         for (row, exists) in changes {
             let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
@@ -238,18 +239,18 @@ impl Service {
                 .join(" on ");
             let failing = items(&row["Checks"]).iter().filter(|it| it["Status"] != "passing");
             if !exists || failing.clone().any(is_beyond_keys) {
-                self.members.remove(&id);
+                self.statuses.remove(&id);
                 continue;
             }
             let since = failing.map(|it| it["ModifyIndex"].as_u64().unwrap_or(u64::MAX)).max();
-            let member = Member {
+            let status = InstanceStatus {
                 id: id.clone(),
                 session: since.is_none().then(|| id.clone()),
                 condition: since.map_or(Condition::Well, Condition::Unhealthy),
                 reads,
-                ..Member::default()
+                ..InstanceStatus::default()
             };
-            self.members.insert(id, member);
+            self.statuses.insert(id, status);
         }
         Ok(())
     }

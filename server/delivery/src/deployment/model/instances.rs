@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_base::rng::Rng;
 
 use super::{Bug, Directory, FATAL, LETHAL};
-use crate::deployment::{Condition, Member, Reads};
+use crate::deployment::{Condition, InstanceStatus, Reads};
 use crate::progress::State;
 use crate::rollout::Need;
 use crate::rollout::model::{Fleet, STEP};
@@ -227,12 +227,12 @@ impl Instances {
     }
 
     /// What a pipeline reads that has followed the reports since `began_at`.
-    pub(super) fn members(&self, has_changes: bool, began_at: Duration) -> Vec<Member> {
-        let mut members = Vec::new();
+    pub(super) fn statuses(&self, has_changes: bool, began_at: Duration) -> Vec<InstanceStatus> {
+        let mut statuses = Vec::new();
         for (id, report) in self.reports.iter().filter(|it| began_at < it.1.expires_at) {
             let (is_current, exists) =
                 (report.seen == self.version(), self.now < report.expires_at);
-            members.push(Member {
+            statuses.push(InstanceStatus {
                 id: id.clone(),
                 session: report.holder.filter(|_| exists).map(|it| it.to_string()),
                 condition: if is_current && exists {
@@ -242,10 +242,10 @@ impl Instances {
                 },
                 reads: if has_changes { Reads::Changes } else { Reads::Unchanged },
                 has_started: Some(is_current && report.has_started),
-                ..Member::default()
+                ..InstanceStatus::default()
             });
         }
-        members
+        statuses
     }
 
     /// Whether the processes with these sessions have all run the current keys for `soak`, together and after their trials.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::Args;
-use tribune_api::syntax::{self, Lists};
+use tribune_api::syntax::{self, ListFormat};
 use tribune_base::text;
 
 use crate::cli::kv::directory::{self, Exclusion, Exclusions};
@@ -124,7 +124,7 @@ impl SourceOptions {
         if !(self.expand || self.expand_lists) || syntax::is_flag(&format!("{folder}{name}")) {
             return None;
         }
-        let lists = if self.expand_lists { Lists::Indexed } else { Lists::Json };
+        let lists = if self.expand_lists { ListFormat::Indexed } else { ListFormat::Json };
         syntax::expand_with(name, content, lists)
     }
 }

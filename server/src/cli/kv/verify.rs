@@ -18,6 +18,7 @@ use tribune_delivery::deployment::{
     Verdict,
 };
 use tribune_delivery::report::{self, Failure, Instance, Reports};
+use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
 
 use super::change::Change;
 use super::{Pair, path};
@@ -259,7 +260,7 @@ impl Service {
 /// Whether a check stands for maintenance or for a machine that is down. That says nothing about the earlier keys.
 fn is_beyond_keys(check: &Value) -> bool {
     let id = check["CheckID"].as_str().unwrap_or_default();
-    ["serfHealth", "_node_maintenance"].contains(&id) || id.starts_with("_service_maintenance:")
+    [SERF_HEALTH, NODE_MAINTENANCE].contains(&id) || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
 }
 
 fn reading(what: &str, failure: Failure) -> Failure {

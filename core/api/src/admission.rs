@@ -5,9 +5,7 @@ mod browser;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use percent_encoding::percent_decode_str;
-
-use crate::v1::{flags, ui};
+use crate::endpoint::{self, Kind};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
 pub use browser::Sender;
@@ -46,7 +44,7 @@ impl HttpAdmission {
     ///
     /// Another page has sent the form, or the browser does not name the page.
     pub fn admit_form(&self, request: &Request<'_>, sender: &Sender<'_>) -> Result<(), Error> {
-        let is_form = request.method == Method::Post && request.path.starts_with("/ui/");
+        let is_form = request.method == Method::Post && request.route().is_web_interface();
         if is_form && !sender.may_send(request) { Err(Error::OtherSite) } else { Ok(()) }
     }
 
@@ -59,21 +57,7 @@ impl HttpAdmission {
     #[allow(clippy::result_large_err)] // The caller sends the response at once.
     #[inline]
     pub fn locate<'a>(&self, path: &'a str) -> Result<Cow<'a, str>, Response> {
-        let Some(root) = &self.ui else {
-            let is_page = path == "/ui" || path.starts_with("/ui/");
-            return if is_page { Err(Error::NoWebInterface.into()) } else { Ok(path.into()) };
-        };
-        let is_api = path.starts_with("/v1/") || path.starts_with(flags::PROTOCOL);
-        if is_api || root == "/ui/" && path.starts_with("/ui/") {
-            return Ok(path.into());
-        }
-        match path.strip_prefix(root.as_str()) {
-            Some(rest) => Ok(format!("/ui/{rest}").into()),
-            None if path == "/" || root.strip_suffix('/') == Some(path) => {
-                Err(Response::empty(302).with_header("Location", root.clone()))
-            }
-            None => Ok(path.into()),
-        }
+        endpoint::locate(self.ui.as_deref(), path)
     }
 
     /// Checks whether the client may make this request.
@@ -82,24 +66,16 @@ impl HttpAdmission {
     ///
     /// The configuration forbids it.
     pub fn admit(&self, request: &Request<'_>) -> Result<(), Error> {
-        if !self.blocked.is_empty() {
-            // Decoded, because a client can write `k` as `%6b`.
-            let path = percent_decode_str(request.path).decode_utf8_lossy();
-            // A page is blocked if one of the endpoints with the same data is.
-            let same = ui::same_data(&path);
-            let is_blocked =
-                |it: &String| path.starts_with(it) || same.iter().any(|path| path.starts_with(it));
-            if self.blocked.iter().any(is_blocked) {
-                return Err(Error::Blocked);
-            }
+        if !self.blocked.is_empty() && endpoint::is_blocked(request.path, &self.blocked) {
+            return Err(Error::Blocked);
         }
         // Clients of a Unix socket have no address, and thus belong to none of the networks.
-        let may_write = || request.remote.is_some_and(|it| self.is_writer(it));
-        let changes = request.changes() && !ui::Session::handles(request.path);
-        if !changes || self.writers.is_empty() || may_write() {
+        if self.writers.is_empty() || request.remote.is_some_and(|it| self.is_writer(it)) {
             return Ok(());
         }
-        Err(Error::Restricted)
+        let route = request.route();
+        let is_session = matches!(route.kind, Kind::SignIn | Kind::SignOut);
+        if route.changes(request.method) && !is_session { Err(Error::Restricted) } else { Ok(()) }
     }
 
     /// Checks a request that a client of another agent addresses to this agent.
@@ -155,6 +131,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::v1::flags;
 
     fn network(text: &str) -> Network {
         Network::parse(text).unwrap()
@@ -208,7 +185,7 @@ mod tests {
         let (writers, blocked) = (vec![network("10.0.0.0/8")], vec!["/v1/kv/flags/b".to_owned()]);
         let admission = HttpAdmission { writers, blocked, ..HttpAdmission::default() };
         let ask = |path| admit(&admission, Method::Post, path, Some("192.0.2.1"));
-        for (_, path, _) in flags::ENDPOINTS {
+        for path in [flags::ALL, flags::ONE, flags::SETS] {
             assert_eq!(ask(path), Ok(()));
         }
         assert_eq!(ask("/ui/dc1/flags/a"), Err(Error::Restricted));

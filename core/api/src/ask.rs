@@ -15,10 +15,11 @@ use crate::endpoint::Query;
 use crate::evaluate::{AGENT, Evaluate, Selection};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Consistency, Context, Plan, Read, Remote, Write, WriteAnswer};
+use crate::v1::kv::waits_for_lock;
 use crate::wan;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
-use crate::wire::parameter::{decode, pairs, parse, signed_duration, waits_for_lock};
+use crate::wire::parameter::{decode, pairs, parse, signed_duration};
 
 /// A request for an endpoint.
 #[derive(Debug)]

@@ -9,10 +9,11 @@ use serde_json::from_slice;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
+use crate::endpoint::{Kind, Listing, Route};
 use crate::plan::{self, Caller, Consistency, Context, Plan, Read};
 use crate::repeated::lacks_datacenters;
 use crate::v1::acl::{AgentToken, DownPolicy};
-use crate::wire::error::Error;
+use crate::wire::error::{Error, Outcome};
 use crate::wire::http::{Method, Request, Response};
 use crate::wire::parameter::{decode, pairs, signed_duration};
 
@@ -70,46 +71,23 @@ pub struct Key {
     target: [Digest; 3],
     /// The address of the client, by which a prepared query may sort.
     client: Option<IpAddr>,
-    shape: Shape,
+    listing: Listing,
 }
 
-/// Where an answer has its rows.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Shape {
-    Plain,
-    /// They are the objects within an object.
-    Nested,
-    /// They are in the field `Nodes`.
-    Executed,
-}
-
-impl Shape {
-    fn of(path: &str) -> Self {
-        if is_execution(path) {
-            Self::Executed
-        } else if ["/v1/catalog/node-services/", "/v1/connect/"]
-            .iter()
-            .any(|it| path.starts_with(it))
-        {
-            Self::Nested
-        } else {
-            Self::Plain
-        }
+/// Whether a body lists no rows. Decoding it as an empty list fails at its first row.
+fn is_empty(listing: Listing, body: &[u8]) -> bool {
+    type NoRows = Option<[IgnoredAny; 0]>;
+    #[derive(Deserialize)]
+    struct Execution {
+        #[serde(rename = "Nodes")]
+        _nodes: NoRows,
     }
-
-    /// Decodes a body as one without rows. That fails at its first row.
-    fn is_empty(self, body: &[u8]) -> bool {
-        type NoRows = Option<[IgnoredAny; 0]>;
-        #[derive(Deserialize)]
-        struct Execution {
-            #[serde(rename = "Nodes")]
-            _nodes: NoRows,
-        }
-        match self {
-            Self::Plain => matches!(body.trim_ascii_end(), b"[]" | b"{}" | b"null"),
-            Self::Nested => from_slice::<Option<BTreeMap<String, NoRows>>>(body).is_ok(),
-            Self::Executed => from_slice::<Execution>(body).is_ok(),
-        }
+    if listing == Listing::Execution {
+        from_slice::<Execution>(body).is_ok()
+    } else if matches!(listing, Listing::NodeServices | Listing::Intentions) {
+        from_slice::<Option<BTreeMap<String, NoRows>>>(body).is_ok()
+    } else {
+        matches!(body.trim_ascii_end(), b"[]" | b"{}" | b"null")
     }
 }
 
@@ -136,11 +114,11 @@ pub struct Retraction {
 impl Key {
     /// Whether the response is like that for an unknown name, also from a template of prepared queries.
     pub fn lists_nothing(&self, response: &Response) -> bool {
-        self.shape.is_empty(&response.body)
+        is_empty(self.listing, &response.body)
     }
 
     /// The key of a request, and whether any parameter selects rows.
-    fn of(request: &Request<'_>, context: &Context) -> (Self, bool) {
+    fn of(request: &Request<'_>, listing: Listing, context: &Context) -> (Self, bool) {
         let (mut parts, mut params) =
             ([vec![request.path], Vec::new(), Vec::new()], Vec::from_iter(pairs(request.query)));
         // The first one of a repeated parameter counts, so those keep their order.
@@ -156,8 +134,11 @@ impl Key {
         let key = Self {
             token: request.token.map(|it| it.digest()).or_else(default),
             target: parts.each_ref().map(|it| digest(it)),
-            client: request.forwarded_for.or(request.remote).filter(|_| is_execution(request.path)),
-            shape: Shape::of(request.path),
+            client: request
+                .forwarded_for
+                .or(request.remote)
+                .filter(|_| listing == Listing::Execution),
+            listing,
         };
         (key, !parts[1].is_empty())
     }
@@ -173,12 +154,10 @@ fn digest(texts: &[&str]) -> Digest {
 impl Retraction {
     /// A quick test that most responses fail.
     #[inline]
-    pub fn may_follow(request: &Request<'_>, response: &Response) -> bool {
-        matches!(response.status, 403 | 404)
-            || request.method == Method::Get
-                && !request.path.starts_with("/v1/kv/")
-                && response.status == 200
-                && Shape::of(request.path).is_empty(&response.body)
+    pub fn is_possible(route: &Route, response: &Response) -> bool {
+        let lists_nothing = |it| it != Listing::Keys && is_empty(it, &response.body);
+        matches!(response.outcome(), Outcome::Denied | Outcome::NotFound)
+            || response.outcome() == Outcome::Answered && route.cached.is_some_and(lists_nothing)
     }
 
     /// Finds out what a response proves wrong.
@@ -186,14 +165,23 @@ impl Retraction {
         let is_doubtful = lacks_datacenters(response)
             || response.meta.is_some_and(|it| !it.known_leader)
             || response.headers.iter().any(|it| it.0 == "Age");
-        if is_doubtful || !Self::may_follow(request, response) {
+        let route = request.route();
+        if is_doubtful || !Self::is_possible(&route, response) {
             return None;
         }
-        let (mut first, selects) = Key::of(request, context);
-        if first.token.is_some() && is_token_unknown(request, response, context) {
+        let (mut first, selects) =
+            Key::of(request, route.cached.unwrap_or(Listing::Other), context);
+        let is_denied = response.outcome() == Outcome::Denied;
+        // The refusal of a known token has its accessor. Other datacenters know no local token, and the endpoints of
+        // access control may be about another token.
+        let is_token_unknown = is_denied
+            && response.accessor.is_none()
+            && (!route.needs_acl || route.kind == Kind::OwnToken)
+            && is_local(request, context);
+        if first.token.is_some() && is_token_unknown {
             return Some(Self::of_token(first.token));
         }
-        let depth = if selects && response.status != 403 { 2 } else { 1 };
+        let depth = if selects && !is_denied { 2 } else { 1 };
         first.target[depth..].fill(Digest(Default::default()));
         (request.method == Method::Get)
             .then_some(Self { first: Key { client: None, ..first }, depth })
@@ -202,7 +190,12 @@ impl Retraction {
     /// All answers of a token that the servers do not know.
     pub fn of_token(token: Option<Digest>) -> Self {
         let target = [Digest(Default::default()); 3];
-        Self { first: Key { token, target, client: None, shape: Shape::Plain }, depth: 0 }
+        Self { first: Key { token, target, client: None, listing: Listing::Other }, depth: 0 }
+    }
+
+    /// Whether all answers of a token, or of the anonymous one, are wrong.
+    pub const fn is_of_token(&self) -> bool {
+        self.depth == 0
     }
 
     /// The token, if all its answers are wrong.
@@ -222,16 +215,14 @@ impl Retraction {
     }
 }
 
-/// The refusal of a known token has its accessor. Other datacenters know no local token, and a login needs none.
-fn is_token_unknown(request: &Request<'_>, response: &Response, context: &Context) -> bool {
-    response.status == 403
-        && response.accessor.is_none()
-        && (!request.path.starts_with("/v1/acl/") || request.path == "/v1/acl/token/self")
-        && pairs(request.query).all(|it| it.0 != "dc" || ["", &*context.datacenter].contains(&it.1))
+/// Whether a request may have the parameter `cached`.
+pub fn may_be_asked(query: &str) -> bool {
+    !query.is_empty() && query.contains("cached")
 }
 
-fn is_execution(path: &str) -> bool {
-    path.starts_with("/v1/query/") && path.ends_with("/execute")
+/// Whether a request names no other datacenter.
+pub(crate) fn is_local(request: &Request<'_>, context: &Context) -> bool {
+    pairs(request.query).all(|it| it.0 != "dc" || ["", &*context.datacenter].contains(&it.1))
 }
 
 impl Policy {
@@ -246,12 +237,11 @@ impl Policy {
         context: &Context,
         is_server: bool,
     ) -> Result<Option<Self>, Error> {
-        let (path, params) = (request.path, crate::wire::parameter::parse(request.query));
+        let Some(listing) = request.route().cached else { return Ok(None) };
+        let params = crate::wire::parameter::parse(request.query);
         let has = |name: &str| params.iter().any(|it| it.0 == name);
-        let is_key =
-            path.starts_with("/v1/kv/") && !is_server && !has("consistent") && !has("leader");
-        let is_cacheable =
-            is_execution(path) || is_key || PREFIXES.iter().any(|it| path.starts_with(it));
+        let is_key = listing == Listing::Keys;
+        let is_cacheable = !is_key || !(is_server || has("consistent") || has("leader"));
         if !(context.use_cache && request.method == Method::Get && is_cacheable && has("cached")) {
             return Ok(None);
         }
@@ -270,7 +260,7 @@ impl Policy {
         if params.iter().any(|it| it.0 == "index" && it.1 != "0") {
             (fresh, fallback) = (Duration::ZERO, Duration::ZERO);
         }
-        Ok(Some(Self { key: Key::of(request, context).0, fresh, fallback }))
+        Ok(Some(Self { key: Key::of(request, listing, context).0, fresh, fallback }))
     }
 }
 
@@ -310,7 +300,6 @@ const UNSELECTIVE: [&str; 10] = [
     "wait",
 ];
 
-const PREFIXES: [&str; 3] = ["/v1/catalog/", "/v1/health/", "/v1/connect/intentions/match"];
 const FRESH: Duration = Duration::from_secs(1);
 const FALLBACK: Duration = Duration::from_secs(72 * 3_600);
 
@@ -354,7 +343,8 @@ fn a_refusal_or_an_empty_list_retracts_the_answers_that_it_contradicts() {
     let web = |it| format!("/v1/health/service/web?{it}");
     let stored =
         [web("cached"), web("cached&tag=a&passing"), web("dc=dc2"), "/v1/kv/a?keys".into()];
-    let all = stored.iter().map(|it| Key::of(&get(it), &context).0).zip(0..).collect();
+    let key = |it: Request<'_>| Key::of(&it, it.route().cached.unwrap(), &context).0;
+    let all = stored.iter().map(|it| key(get(it))).zip(0..).collect();
     let unknown = "ACL not found";
     for (target, status, body, want) in [
         (&*web("dc=dc1"), 200, "[]", &[0, 1][..]),

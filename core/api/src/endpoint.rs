@@ -1,35 +1,97 @@
-//! The endpoints of the HTTP API.
+//! The table of endpoints, and the router that finds a request in it. No other code looks at a path, except that an
+//! endpoint reads its own remainder.
 //!
 //! Each module of the list below has the endpoints under one URL prefix: `kv` those under `/v1/kv`.
 //! Its file contains
 //!
-//! * `ENDPOINTS`, a table of methods, paths and functions that make a [`Plan`] of a request,
+//! * `ENDPOINTS`, a table of methods, paths, [`Properties`] and functions that make a [`Plan`] of a request,
 //! * `Query`, the queries to the replicated state that these plans contain, with their `Evaluate`,
 //! * the JSON of its rows.
 
+mod path;
+mod properties;
+
 use std::borrow::Cow;
+use std::ops::Deref;
 
 use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 
+use self::path::{clean, decode, is_plain, is_printable};
+pub(crate) use self::path::{is_blocked, locate};
+pub use self::path::{without_acl_id, without_secret};
+pub use self::properties::{Body, Cost, Kind, Listing, Priority, Properties};
 use crate::ask::Ask;
 use crate::evaluate::Evaluate;
 use crate::limits;
 use crate::plan::{Context, Plan};
-use crate::v1::flags;
+use crate::v1::{flags, kv, query};
 use crate::wire::error::Error;
-use crate::wire::http::{Method, Request, Response};
+use crate::wire::http::{Method, OwnedRequest, Request, Response};
 
-/// A method, a path, and the function that plans the request.
+/// A row of the table. Write it as `Get.at(path, planner)`.
 ///
-/// A path that ends in a slash includes everything below it; the function finds the remainder in
+/// A path that ends in a slash includes everything below it; the planner finds the remainder in
 /// [`Ask::rest`]. If several paths match, the longest one decides.
-pub(crate) type Endpoint = (Method, &'static str, Planner);
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    method: Method,
+    path: &'static str,
+    planner: Planner,
+    properties: Declared,
+}
 
 type Planner = fn(&Ask<'_>) -> Result<Plan, Error>;
 
+/// Where an endpoint has its properties.
+#[derive(Clone, Copy, Debug)]
+enum Declared {
+    InModule,
+    Own(Properties),
+    ByRemainder(fn(&str) -> Properties),
+}
+
+/// The endpoints under one URL prefix.
+struct Module {
+    name: &'static str,
+    endpoints: &'static [Endpoint],
+    /// For the endpoints that name none, and for unknown paths.
+    properties: Properties,
+}
+
+/// What the router has found for a request. It dereferences to the [`Properties`].
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    properties: Properties,
+    /// The endpoint with the request's path. It has another method only if none has that of the request.
+    endpoint: Option<&'static Endpoint>,
+    /// The position of that endpoint in [`all`].
+    number: usize,
+    /// Whether the path needs neither decoding nor a redirect.
+    is_plain: bool,
+}
+
+impl Method {
+    /// The endpoint with this method.
+    pub(crate) const fn at(self, path: &'static str, planner: Planner) -> Endpoint {
+        Endpoint { method: self, path, planner, properties: Declared::InModule }
+    }
+}
+
+impl Endpoint {
+    /// The same with properties of its own.
+    pub(crate) const fn with(self, properties: Properties) -> Self {
+        Self { properties: Declared::Own(properties), ..self }
+    }
+
+    /// The same with properties that depend on the remainder of the path, which is still percent-encoded.
+    pub(crate) const fn with_each(self, properties: fn(&str) -> Properties) -> Self {
+        Self { properties: Declared::ByRemainder(properties), ..self }
+    }
+}
+
 macro_rules! modules {
-    ($($module:ident $($query:ident)?,)*) => {
+    ($($module:ident $($query:ident)? $(: $properties:ident)?,)*) => {
         /// A query to the replicated state. Equal queries have equal answers.
         #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Query {
@@ -58,19 +120,21 @@ macro_rules! modules {
             }
         )?)*
 
-        /// The name of each module with its endpoints.
-        const MODULES: &[(&str, &[Endpoint])] =
-            &[$((stringify!($module), crate::v1::$module::ENDPOINTS),)*];
+        const MODULES: &[Module] = &[$(Module {
+            name: stringify!($module),
+            endpoints: crate::v1::$module::ENDPOINTS,
+            properties: [$(crate::v1::$module::$properties,)? Properties::DEFAULT][0],
+        },)*];
     };
 }
 
-// The URL prefix and, if the module has queries, their variant in `Query`. Requests are compared
-// with the prefixes in this order.
+// The URL prefix, the variant in `Query` if the module has queries, and its properties if it has its own default.
+// Requests are compared with the prefixes in this order.
 modules! {
-    kv Kv,
+    kv Kv: DEFAULT,
     health Health,
-    catalog Catalog,
-    flags Flags,
+    catalog Catalog: DEFAULT,
+    flags Flags: DEFAULT,
     query PreparedQuery,
     session Session,
     coordinate Coordinate,
@@ -78,51 +142,186 @@ modules! {
     connect Intention,
     changes Changes,
     history History,
-    operator Operator,
-    acl Acl,
+    operator Operator: DEFAULT,
+    acl Acl: DEFAULT,
     internal Internal,
     peerings Peerings,
-    agent,
+    agent: DEFAULT,
     event,
     openapi,
-    snapshot,
-    status,
+    snapshot: DEFAULT,
+    status: DEFAULT,
     txn Txn,
     ui Ui,
 }
 
-/// The plan for `request`, or the error that answers it.
-pub(crate) fn plan(
-    request: &Request<'_>,
-    caller: &Caller,
-    context: &Context,
-) -> Result<Plan, Error> {
-    // Load balancers use this path to check whether the agent runs.
-    if request.path == "/" && matches!(request.method, Method::Get | Method::Head) {
-        return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
-    }
-    let (route, rest) = match find(request.method, request.path) {
-        Ok(Found::Route(route, rest)) => (route, rest),
-        Ok(Found::Moved(path)) => return Ok(Plan::Answer(redirect(path, request.query))),
-        // Old clients use the removed endpoints to learn whether access control is on.
-        Err(Error::UnknownPath) if !context.acl.is_on() && request.path.starts_with("/v1/acl/") => {
-            return Err(Error::NoAcl);
+impl Route {
+    /// The route of a request that has no path.
+    pub const NONE: Self =
+        Self { properties: Properties::DEFAULT, endpoint: None, number: 0, is_plain: false };
+
+    /// Looks up a path that is still percent-encoded.
+    pub fn of(method: Method, path: &str) -> Self {
+        let is_plain = is_plain(path);
+        let decoded: Cow<'_, [u8]> =
+            if is_plain { path.as_bytes().into() } else { percent_decode_str(path).into() };
+        let mut route = Self { is_plain, ..Self::NONE };
+        let Some((first, module)) = module_of(&decoded) else { return route };
+        let fit = |it: &Endpoint| (it.path.len(), it.method == method);
+        for (n, endpoint) in module.endpoints.iter().enumerate() {
+            if matches(endpoint.path, &decoded) && route.endpoint.map(fit) < Some(fit(endpoint)) {
+                (route.endpoint, route.number) = (Some(endpoint), first + n);
+            }
         }
-        Err(error) => return Err(error),
-    };
-    if !context.acl.is_on() && needs_acl(route.path) {
-        return Err(Error::NoAcl);
+        route.properties = match route.endpoint.map(|it| it.properties) {
+            None | Some(Declared::InModule) => module.properties,
+            Some(Declared::Own(properties)) => properties,
+            Some(Declared::ByRemainder(properties)) => properties(route.remainder(path)),
+        };
+        route
     }
-    let Some(endpoint) = route.endpoint(request.method) else {
-        return Ok(Plan::Answer(route.refuse(request.method)));
-    };
-    limits::check_request(request, &context.limits)?;
-    if !OPAQUE_BODIES.contains(&route.path) {
-        limits::check_json(&request.body, &context.limits)?;
+
+    /// The number of the endpoint, smaller than [`count`]. `None`: the path lacks this method.
+    pub fn number(&self, method: Method) -> Option<usize> {
+        self.endpoint.filter(|it| it.method == method).map(|_| self.number)
     }
-    let ask = Ask::new(request, caller, context, rest);
-    ask.refuse_enterprise()?;
-    endpoint(&ask)
+
+    /// The path of the endpoint in the table. It is empty if there is none.
+    pub fn prefix(&self) -> &'static str {
+        self.endpoint.map_or("", |it| it.path)
+    }
+
+    /// The name, the key or the id at the end of `path`, still percent-encoded.
+    pub fn remainder<'a>(&self, path: &'a str) -> &'a str {
+        path.strip_prefix(self.prefix()).unwrap_or_default()
+    }
+
+    /// The name of the prepared query that a request for `path` executes.
+    pub fn executed_query<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let is_execution = self.cached == Some(Listing::Execution);
+        is_execution.then(|| query::split_verb(self.remainder(path)))?.map(|it| it.0)
+    }
+
+    /// Whether a request with this method may change something.
+    pub fn changes(&self, method: Method) -> bool {
+        method.changes() && !(method == Method::Post && self.kind == Kind::Flags)
+    }
+
+    /// Whether a request is a read whose work can grow with the state. Such reads yield to all other requests.
+    pub fn may_be_costly(&self, request: &Request<'_>) -> bool {
+        let lists_keys = || request.query.contains("recurse") || request.query.contains("keys");
+        !self.changes(request.method)
+            && self.priority != Priority::Essential
+            && (self.cost != Cost::Key || lists_keys())
+    }
+
+    /// Makes the plan for the request with this route. For an invalid request, that is the response with the error.
+    pub fn plan(&self, request: &Request<'_>, caller: &Caller, context: &Context) -> Plan {
+        self.try_plan(request, caller, context).unwrap_or_else(|error| Plan::Answer(error.into()))
+    }
+
+    fn try_plan(
+        &self,
+        request: &Request<'_>,
+        caller: &Caller,
+        context: &Context,
+    ) -> Result<Plan, Error> {
+        match (request.method, request.path) {
+            // Load balancers use this path to check whether the agent runs.
+            (Method::Get | Method::Head, "/") => {
+                return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
+            }
+            (Method::Options, "*") => return Ok(Plan::Answer(Response::empty(200))),
+            _ => {}
+        }
+        let lacks_acl = self.needs_acl && !context.acl.is_on();
+        let (endpoint, rest) = match self.check(request.method, request.path) {
+            Ok(Found::Moved(path)) => return Ok(Plan::Answer(redirect(path, request.query))),
+            Ok(_) if lacks_acl => return Err(Error::NoAcl),
+            Ok(Found::Endpoint(endpoint, rest)) => (endpoint, rest),
+            // Old clients use the removed endpoints to learn whether access control is on.
+            Err(Error::UnknownPath) if lacks_acl && request.path != "/v1/acl" => {
+                return Err(Error::NoAcl);
+            }
+            Err(error) => return Err(error),
+        };
+        if endpoint.method != request.method {
+            return Ok(Plan::Answer(list_methods(endpoint.path, request.method)));
+        }
+        limits::check_request(request, self.body, &context.limits)?;
+        let ask = Ask::new(request, caller, context, rest);
+        ask.refuse_enterprise()?;
+        (endpoint.planner)(&ask)
+    }
+
+    /// Checks that the path of this route is valid and canonical.
+    fn check<'a>(&self, method: Method, path: &'a str) -> Result<Found<'a>, Error> {
+        let decoded = if self.is_plain { path.as_bytes().into() } else { decode(path)? };
+        // A body can give a row any name, and only a path can remove it.
+        let removes = || method == Method::Delete || DEREGISTRATIONS.contains(&self.prefix());
+        if !self.is_plain && !is_printable(&decoded) && !removes() {
+            return Err(Error::UnprintablePath);
+        }
+        // This uses the encoded path, so that keys can contain two slashes in a row, written as `%2F`.
+        if !self.is_plain
+            && let Some(clean) = clean(path)
+        {
+            return Ok(Found::Moved(clean));
+        }
+        let Some(endpoint) = self.endpoint else {
+            let folder = paths().find(|it| it.strip_suffix('/') == Some(path) && path != "/ui");
+            return folder.map(|it| Found::Moved(it.to_owned())).ok_or_else(|| unsupported(path));
+        };
+        let rest = match decoded {
+            Cow::Borrowed(decoded) => Cow::Borrowed(&decoded[endpoint.path.len()..]),
+            Cow::Owned(decoded) => Cow::Owned(decoded[endpoint.path.len()..].to_vec()),
+        };
+        Ok(Found::Endpoint(endpoint, rest))
+    }
+}
+
+impl Deref for Route {
+    type Target = Properties;
+
+    fn deref(&self) -> &Properties {
+        &self.properties
+    }
+}
+
+impl Request<'_> {
+    /// Looks the request up. An agent does that when the request arrives, and passes the result on.
+    pub fn route(&self) -> Route {
+        Route::of(self.method, self.path)
+    }
+
+    /// Whether the request is for the evaluation of feature flags.
+    #[inline]
+    pub fn is_for_flags(&self) -> bool {
+        self.method == Method::Post && self.route().kind == Kind::Flags
+    }
+
+    /// Like [`Route::changes`].
+    #[inline]
+    pub fn changes(&self) -> bool {
+        self.method.changes() && !self.is_for_flags()
+    }
+}
+
+impl OwnedRequest {
+    /// Like [`Request::route`].
+    pub fn route(&self) -> Route {
+        Route::of(self.method, &self.path)
+    }
+
+    /// Whether the request may make a change that must not be made twice.
+    pub fn changes(&self) -> bool {
+        self.method.changes() && {
+            let route = self.route();
+            route.changes(self.method)
+                && route.kind != Kind::SessionRenewal
+                && (self.query.is_empty() || !kv::waits_for_lock(&self.as_request()))
+        }
+    }
 }
 
 /// The paths of all endpoints. A path with several methods occurs several times.
@@ -132,123 +331,50 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
 
 /// The method and the path of each endpoint.
 pub fn all() -> impl Iterator<Item = (Method, &'static str)> {
-    MODULES.iter().flat_map(|(_, endpoints)| endpoints.iter()).map(|it| (it.0, it.1))
+    MODULES.iter().flat_map(|it| it.endpoints).map(|it| (it.method, it.path))
 }
 
 /// The number of endpoints. A path with several methods is several endpoints.
 pub fn count() -> usize {
-    MODULES.iter().map(|(_, endpoints)| endpoints.len()).sum()
+    all().count()
 }
 
 /// The number of the endpoint for a request, smaller than [`count`]. `path` is still percent-encoded.
 pub fn number(method: Method, path: &str) -> Option<usize> {
-    let rest = if path.starts_with(flags::PROTOCOL) { "flags" } else { path.strip_prefix("/v1/")? };
-    let mut first = 0;
-    for (module, endpoints) in MODULES {
-        let rest = rest.strip_prefix(module);
-        if rest.is_some_and(|it| it.is_empty() || it.starts_with('/')) {
-            let matching = endpoints.iter().enumerate();
-            let matching =
-                matching.filter(|(_, it)| it.0 == method && matches(it.1, path.as_bytes()));
-            return matching.max_by_key(|(_, it)| it.1.len()).map(|(n, _)| first + n);
-        }
-        first += endpoints.len();
-    }
-    None
+    Route::of(method, path).number(method)
 }
 
 /// The method and the path of the endpoint with this number, as metrics name it: `GET` and `v1.kv._`.
 pub(crate) fn name(number: usize) -> (&'static str, String) {
-    let mut endpoints = MODULES.iter().flat_map(|(_, endpoints)| endpoints.iter());
-    let (method, path, _) = endpoints.nth(number).expect("the number is that of an endpoint");
+    let (method, path) = all().nth(number).expect("the number is that of an endpoint");
     let placeholder = if path.ends_with('/') { "_" } else { "" };
     (method.name(), path[1..].replace('/', ".") + placeholder)
 }
 
-/// The result of looking up a path.
+/// The result of checking a path.
 enum Found<'a> {
     /// An endpoint, and the remainder of the path, decoded. It may be any bytes.
-    Route(Route, Cow<'a, [u8]>),
+    Endpoint(&'static Endpoint, Cow<'a, [u8]>),
     /// The canonical form of the path, to which the client is redirected.
     Moved(String),
 }
 
-/// A path with all its methods.
-struct Route {
-    path: &'static str,
-    module: &'static [Endpoint],
-}
-
-/// Finds the endpoint of a path that is still percent-encoded.
-fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
-    let is_plain = is_plain(path);
-    let decoded = if is_plain { path.as_bytes().into() } else { decode(path)? };
-    // A body can give a row any name, and only a path can remove it.
-    let removes =
-        || method == Method::Delete || DEREGISTRATIONS.iter().any(|it| path.starts_with(it));
-    if !is_plain && !is_printable(&decoded) && !removes() {
-        return Err(Error::UnprintablePath);
-    }
-    // This uses the encoded path, so that keys can contain two slashes in a row, written as `%2F`.
-    if !is_plain && let Some(clean) = clean(path) {
-        return Ok(Found::Moved(clean));
-    }
-    let module = module_of(&decoded);
-    let matching = module.iter().map(|(_, path, _)| *path).filter(|it| matches(it, &decoded));
-    if let Some(path) = matching.max_by_key(|it| it.len()) {
-        let rest = match decoded {
-            Cow::Borrowed(decoded) => Cow::Borrowed(&decoded[path.len()..]),
-            Cow::Owned(decoded) => Cow::Owned(decoded[path.len()..].to_vec()),
-        };
-        return Ok(Found::Route(Route { path, module }, rest));
-    }
-    match module.iter().find(|(_, it, _)| it.strip_suffix('/') == Some(path)) {
-        Some((_, path, _)) => Ok(Found::Moved((*path).to_owned())),
-        None => Err(unsupported(path)),
-    }
-}
-
-/// Whether a path is printable ASCII without escapes, and no segment is empty or begins with a dot. Most paths are.
-fn is_plain(path: &str) -> bool {
-    // Bit 0: the byte must not follow any byte. Bit 1: it must not follow a slash. Bits 2 and 3 select these for the next.
-    const CLASSES: &[u8; 256] = &{
-        let (mut classes, mut byte) = ([0b0101; 256], b' ');
-        while byte <= b'~' {
-            classes[byte as usize] = match byte {
-                b'%' => 0b0101,
-                b'/' => 0b1110,
-                b'.' => 0b0110,
-                _ => 0b0100,
-            };
-            byte += 1;
-        }
-        classes
+/// The module that the path `/v1/MODULE/…` names, or `/ui/…` or `/ofrep/…`, with the number of its first endpoint.
+fn module_of(path: &[u8]) -> Option<(usize, &'static Module)> {
+    let name = match path.strip_prefix(b"/v1/") {
+        Some(rest) => rest.split(|it| *it == b'/').next()?,
+        None if path.starts_with(b"/ui/") => b"ui",
+        None if path.starts_with(flags::PROTOCOL.as_bytes()) => b"flags",
+        None => return None,
     };
-    let classes = path.bytes().map(|it| CLASSES[usize::from(it)]);
-    classes.fold((0, 0b01), |(found, forbidden), it| (found | it & forbidden, it >> 2)).0 == 0
-}
-
-/// Replaces the escapes in a path.
-fn decode(path: &str) -> Result<Cow<'_, [u8]>, Error> {
-    // A client with an invalid escape must get an error. Otherwise its mistake would become part of a key.
-    match invalid_escape(path) {
-        Some(escape) => Err(Error::bad(format!("invalid URL escape {escape:?}"))),
-        None => Ok(percent_decode_str(path).into()),
+    let mut first = 0;
+    for module in MODULES {
+        if module.name.as_bytes() == name {
+            return Some((first, module));
+        }
+        first += module.endpoints.len();
     }
-}
-
-/// The endpoints of the module that the path `/v1/MODULE/…` names, or `/ui/…` or `/ofrep/…`.
-fn module_of(path: &[u8]) -> &'static [Endpoint] {
-    if path.starts_with(b"/ui/") {
-        return crate::v1::ui::ENDPOINTS;
-    }
-    if path.starts_with(flags::PROTOCOL.as_bytes()) {
-        return flags::ENDPOINTS;
-    }
-    let Some(path) = path.strip_prefix(b"/v1/") else { return &[] };
-    let name = path.split(|it| *it == b'/').next().unwrap_or_default();
-    let module = MODULES.iter().find(|(module, _)| module.as_bytes() == name);
-    module.map_or(&[], |(_, endpoints)| endpoints)
+    None
 }
 
 /// Whether a request for `path` is one for the endpoint at `endpoint`.
@@ -257,27 +383,15 @@ fn matches(endpoint: &str, path: &[u8]) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || endpoint.ends_with('/'))
 }
 
-impl Route {
-    fn endpoint(&self, method: Method) -> Option<Planner> {
-        let wanted = |it: &&Endpoint| it.0 == method && it.1 == self.path;
-        self.module.iter().find(wanted).map(|(_, _, planner)| *planner)
-    }
-
-    /// The response to `OPTIONS`, and to methods that this path does not have.
-    fn refuse(&self, method: Method) -> Response {
-        let response = if method == Method::Options {
-            Response::empty(200)
-        } else {
-            Error::MethodNotAllowed(method.name()).into()
-        };
-        response.with_header("Allow", self.allow())
-    }
-
-    /// The value of the header `Allow`.
-    fn allow(&self) -> String {
-        let methods = self.module.iter().filter(|it| it.1 == self.path).map(|it| it.0.name());
-        methods.fold("OPTIONS".to_owned(), |list, name| list + "," + name)
-    }
+/// The response to `OPTIONS`, and to methods that the endpoints at `path` do not have.
+fn list_methods(path: &str, asked: Method) -> Response {
+    let response = if asked == Method::Options {
+        Response::empty(200)
+    } else {
+        Error::MethodNotAllowed(asked.name()).into()
+    };
+    let methods = all().filter(|it| it.1 == path).map(|it| it.0.name());
+    response.with_header("Allow", methods.fold("OPTIONS".to_owned(), |all, it| all + "," + it))
 }
 
 /// The response that sends the client to `path`.
@@ -287,10 +401,6 @@ fn redirect(path: String, query: &str) -> Response {
 }
 
 const DEREGISTRATIONS: [&str; 2] = ["/v1/agent/service/deregister/", "/v1/agent/check/deregister/"];
-
-/// The endpoints whose bodies are not JSON, or have limits of their own.
-const OPAQUE_BODIES: [&str; 7] =
-    ["/v1/kv/", "/v1/event/fire/", "/v1/snapshot", "/ui/", flags::ALL, flags::ONE, flags::SETS];
 
 /// Endpoints of the original that this release does not have, with everything below them.
 const UNSUPPORTED: &[(&str, &str)] = &[
@@ -303,11 +413,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/debug/pprof", "profiles in the format of Go are"),
 ];
 
-/// Whether `path` is an endpoint of access control, which refuses all requests while that is disabled.
-pub(crate) fn needs_acl(path: &str) -> bool {
-    ["/v1/acl", "/v1/agent/token"].iter().any(|it| path.starts_with(it))
-}
-
 /// The error for a path without an endpoint.
 fn unsupported(path: &str) -> Error {
     let is_below = |prefix: &str| {
@@ -315,47 +420,6 @@ fn unsupported(path: &str) -> Error {
     };
     let known = UNSUPPORTED.iter().find(|(prefix, _)| is_below(prefix));
     known.map_or(Error::UnknownPath, |(_, what)| Error::Unsupported(what))
-}
-
-/// The first `%` of `path` without two hexadecimal digits after it, and the next two characters.
-fn invalid_escape(path: &str) -> Option<&str> {
-    let digit = |it: Option<&u8>| it.is_some_and(u8::is_ascii_hexdigit);
-    let bytes = path.as_bytes();
-    let invalid =
-        |at: &usize| bytes[*at] == b'%' && !(digit(bytes.get(at + 1)) && digit(bytes.get(at + 2)));
-    let at = (0..bytes.len()).find(invalid)?;
-    Some(path.get(at..at + 3).unwrap_or_else(|| &path[at..]))
-}
-
-/// The path without empty, `.` and `..` segments; `None` if it has none.
-fn clean(path: &str) -> Option<String> {
-    let dotted = |it: &str| it.is_empty() || it == "." || it == "..";
-    let (inner, last) = path.strip_prefix('/')?.rsplit_once('/')?;
-    if !inner.split('/').any(dotted) && last != "." && last != ".." {
-        return None;
-    }
-    let mut kept: Vec<&str> = Vec::new();
-    for segment in inner.split('/').chain([last]) {
-        match segment {
-            "" | "." => {}
-            ".." => _ = kept.pop(),
-            _ => kept.push(segment),
-        }
-    }
-    let slash = if last.is_empty() && !kept.is_empty() { "/" } else { "" };
-    Some(format!("/{}{slash}", kept.join("/")))
-}
-
-/// Whether `path` has no control characters, invisible characters or spaces other than `U+0020`.
-/// Invalid UTF-8 counts as printable.
-fn is_printable(path: &[u8]) -> bool {
-    let unprintable = |it: char| match it {
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{feff}' => true,
-        '\u{2060}'..='\u{206f}' | '\u{e000}'..='\u{f8ff}' => true,
-        ' ' => false,
-        _ => it.is_control() || it.is_whitespace(),
-    };
-    !String::from_utf8_lossy(path).contains(unprintable)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Long answers that a server holds for another agent, which fetches them piece by piece.
 //!
-//! The agent of the client [offers](offer) to fetch pieces. The response to a long list then has only its first
+//! The agent of the client [offers](offer_for) to fetch pieces. The response to a long list then has only its first
 //! piece, and [`next`](crate::http::Response::next) has the parameters of the second one. Earlier releases neither
 //! make the offer nor notice it, so lists from and to them travel whole.
 //!
@@ -12,6 +12,10 @@ use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 use tribune_base::id::Uuid;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::offer;
+use crate::endpoint::{Cost, Kind, Route};
 use crate::plan::Context;
 use crate::v1::snapshot;
 use crate::wire::http::{Method, OwnedRequest, Request};
@@ -29,11 +33,11 @@ pub struct Fetch {
 impl Fetch {
     /// The meaning of a forwarded request. `None`: it is about something else.
     pub fn of(request: &Request<'_>) -> Option<Self> {
-        if request.path != snapshot::PATH {
-            return None;
-        }
         let param = |name| pairs(request.query).find(|it| it.0 == name).map(|it| it.1);
         let after = Bytes::from_iter(percent_decode_str(param(AFTER)?));
+        if request.route().kind != Kind::Backup {
+            return None;
+        }
         let after = param(RELEASE).is_none().then_some(after);
         Some(Self { list: param("download")?.parse().ok()?, after })
     }
@@ -63,8 +67,8 @@ pub fn release(list: &OwnedRequest, next: &str) -> OwnedRequest {
 }
 
 /// Tells the server that this agent can fetch the answer in pieces.
-pub fn offer(request: &mut OwnedRequest) {
-    if request.method == Method::Get || request.path == "/v1/txn" {
+pub fn offer_for(route: &Route, request: &mut OwnedRequest) {
+    if request.method == Method::Get || route.cost == Cost::Transaction {
         request.query.extend(["&", OFFER]);
     }
 }

@@ -3,7 +3,7 @@
 //! This crate is a part of the `tribune` binary, and not meant for other programs.
 //!
 //! ```text
-//! http::Request ──plan::plan──> Plan ──┬─ Answer: the response
+//! http::Request ────Route─────> Plan ──┬─ Answer: the response
 //!                                      ├─ Read:   Query::evaluate(snapshot) ──> response
 //!                                      ├─ Write:  commit the command, then WriteAnswer::response(outcome)
 //!                                      ├─ Agent:  agent::perform(services and checks of this agent)
@@ -18,7 +18,8 @@
 //! # How to add an endpoint
 //!
 //! 1. Add a line to `ENDPOINTS` in the module of its URL prefix: method, path, and a function that
-//!    makes a plan.
+//!    makes a plan. If it needs another body limit, priority or cost than the others there, or may be
+//!    cached, add its [`Properties`](endpoint::Properties) with `.with(…)`.
 //! 2. For a new query, add a variant to the module's `Query`, its topic and its answer. `object!`
 //!    writes rows as JSON. The defaults of `Evaluate` suit lists of services: return `false` from
 //!    `is_discovery` for other data, and from `is_cacheable` for single rows.
@@ -41,7 +42,7 @@
 //!
 //! ```text
 //! pub(crate) const ENDPOINTS: &[Endpoint] =
-//!     &[(Get, "/v1/greeting/", |ask| ask.read(Query::Node(ask.name("Missing node name")?)))];
+//!     &[Get.at("/v1/greeting/", |ask| ask.read(Query::Node(ask.name("Missing node name")?)))];
 //!
 //! /// A query for greetings.
 //! #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -69,6 +70,8 @@
 pub mod admission;
 mod ask;
 pub mod cached;
+#[doc(hidden)]
+pub mod compat;
 mod context;
 pub mod delivery;
 pub mod dns;

@@ -6,8 +6,10 @@
 
 use bytes::Bytes;
 
-use crate::v1::acl::RULES;
-use crate::v1::snapshot;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::{cost_of_body, cost_of_parsing, is_essential, may_be_costly, may_wait};
+use crate::endpoint::{Body, Priority};
 use crate::wire::error::Error;
 use crate::wire::http::Request;
 use crate::wire::json::{DOUBLED_LEN_MAX, NO_ROOM};
@@ -98,10 +100,42 @@ impl Purpose {
 }
 
 impl Rank {
-    /// The rank of an answer or a body with `len` bytes.
-    pub fn of(path: &str, len: usize) -> Self {
-        let is_urgent = len <= SHORT_LEN_MAX || OPERATORS.iter().any(|it| path.starts_with(it));
-        if is_urgent { Self::Urgent } else { Self::Large }
+    /// The rank of an answer or a body with `len` bytes, unless its endpoint is essential.
+    pub const fn of_len(len: usize) -> Self {
+        if len <= SHORT_LEN_MAX { Self::Urgent } else { Self::Large }
+    }
+}
+
+impl Priority {
+    /// The rank of an answer with `len` bytes.
+    pub fn rank(self, len: usize) -> Rank {
+        if self == Self::Essential { Rank::Urgent } else { Rank::of_len(len) }
+    }
+}
+
+impl Body {
+    /// The memory for a body of `len` bytes, unless its connection covers that. A request has its body, the command that
+    /// is made of it, and the encoding of that. The buffers of a short body are twice as long.
+    #[inline]
+    pub fn cost(self, len: usize) -> Option<usize> {
+        // A health update goes on with all the output that a check keeps by default.
+        let covered = if self == Self::CheckOutput { 5 << 10 } else { 2 << 10 };
+        (covered < len).then(|| 3 * len + 4 * len.min(CONNECTION_LEN))
+    }
+
+    /// The memory for the structures that a request becomes, if its target is so long or its body has so many values that
+    /// this matters. Even an empty object can become a whole definition.
+    #[inline]
+    pub fn cost_of_parsing(self, request: &Request<'_>) -> Option<(Rank, usize)> {
+        let token_len = request.token.map_or(0, |it| it.0.len());
+        let mut len = 12 * (request.path.len() + request.query.len() + token_len);
+        if matches!(self, Self::Json | Self::Form | Self::Other) {
+            let cost_of =
+                |it: &u8| usize::from(*it == b'{') * 1_024 + usize::from(*it == b',') * 64;
+            len += request.body.iter().map(cost_of).sum::<usize>();
+        }
+        let rank = if len <= 4 * SHORT_LEN_MAX { Rank::Urgent } else { Rank::Large };
+        (2 * CONNECTION_LEN < len).then_some((rank, len))
     }
 }
 
@@ -241,31 +275,6 @@ pub const fn connections_max(max: usize) -> usize {
     max / CONNECTION_LEN * 2
 }
 
-/// Whether a request looks like a blocking query or a stream, which would keep its connection for long.
-pub fn may_wait(path: &str, query: &str) -> bool {
-    let mut parameters = query.split('&').filter_map(|it| it.split_once('='));
-    parameters.any(|it| matches!(it, ("index" | "hash", value) if !matches!(value, "" | "0")))
-        || ["/v1/changes/", "/v1/agent/monitor"].iter().any(|it| path.contains(it))
-        || path.ends_with("/stream")
-}
-
-/// Whether a request is a read whose work can grow with the state. Such reads yield to all other requests.
-#[inline]
-pub fn may_be_costly(request: &Request<'_>) -> bool {
-    let has = |name| !request.query.is_empty() && request.query.contains(name);
-    match request.path {
-        it if it.starts_with("/v1/kv/") => !request.changes() && (has("recurse") || has("keys")),
-        it => !request.changes() && !is_essential(it),
-    }
-}
-
-/// Whether operators need a path, or client agents that authorize a request.
-pub fn is_essential(path: &str) -> bool {
-    path == RULES
-        || path.starts_with("/v1/status/")
-        || OPERATORS.iter().any(|it| path.starts_with(it))
-}
-
 /// A long text without the spare room of its buffer. Allocators keep that room when a buffer shrinks.
 pub(crate) fn fitted(text: Vec<u8>) -> Bytes {
     let is_wasteful = SHORT_LEN_MAX < text.len() && text.len() / 8 < text.capacity() - text.len();
@@ -284,30 +293,6 @@ pub fn cost_of_building(len: usize, pretty: bool) -> usize {
     len.saturating_mul(if pretty { 3 } else { 1 }).saturating_add(doubled)
 }
 
-/// The memory for a body of `len` bytes, unless its connection covers that. A request has its body, the command that is made
-/// of it, and the encoding of that. The buffers of a short body are twice as long.
-#[inline]
-pub fn cost_of_body(path: &str, len: usize) -> Option<usize> {
-    // A health update goes on with all the output that a check keeps by default.
-    let is_covered = len <= 2 << 10 || len <= 5 << 10 && path.starts_with(CHECK_UPDATE);
-    (!is_covered).then(|| 3 * len + 4 * len.min(CONNECTION_LEN))
-}
-
-/// The memory for the structures that a request becomes, if its target is so long or its body has so many values that this
-/// matters. Even an empty object can become a whole definition.
-#[inline]
-pub fn cost_of_parsing(request: &Request<'_>) -> Option<(Rank, usize)> {
-    let unparsed = ["/v1/kv/", CHECK_UPDATE, snapshot::PATH];
-    let token_len = request.token.map_or(0, |it| it.0.len());
-    let mut len = 12 * (request.path.len() + request.query.len() + token_len);
-    if !request.body.is_empty() && !unparsed.iter().any(|it| request.path.starts_with(it)) {
-        let cost_of = |it: &u8| usize::from(*it == b'{') * 1_024 + usize::from(*it == b',') * 64;
-        len += request.body.iter().map(cost_of).sum::<usize>();
-    }
-    let rank = if len <= 4 * SHORT_LEN_MAX { Rank::Urgent } else { Rank::Large };
-    (2 * CONNECTION_LEN < len).then_some((rank, len))
-}
-
 /// Up to which length an answer is built without a reservation, under a budget of `max` bytes. Each thread may do so.
 pub fn uncounted_len_max(max: usize) -> usize {
     (max / 128).clamp(SHORT_LEN_MAX, FIRST_PIECE_LEN)
@@ -321,11 +306,6 @@ pub const CONNECTION_LEN: usize = 16 << 10;
 
 /// Answers and bodies up to this length are [urgent](Rank::Urgent).
 pub const SHORT_LEN_MAX: usize = 128 << 10;
-
-const CHECK_UPDATE: &str = "/v1/agent/check/update/";
-
-const OPERATORS: [&str; 4] =
-    ["/v1/operator/", "/v1/agent/metrics", "/v1/agent/self", "/v1/agent/members"];
 
 #[cfg(test)]
 mod tests {
@@ -354,9 +334,9 @@ mod tests {
     #[test]
     fn watchers_and_short_requests_go_on_while_large_ones_fill_the_budget() {
         for full in [with(&[(Answers, 64), (Restore, 64)]), with(&[(Answers, 128)])] {
-            assert!(full.admits(Answers, Rank::of("/v1/kv/a", 100_000), 150_000));
+            assert!(full.admits(Answers, Rank::of_len(100_000), 150_000));
             assert!(full.admits(Queries, Rank::Urgent, 8_000));
-            assert!(!full.admits(Answers, Rank::of("/v1/kv/a", 200_000), 300_000));
+            assert!(!full.admits(Answers, Rank::of_len(200_000), 300_000));
             assert!(!full.admits(Cache, Rank::Large, 1));
         }
         assert!(!with(&[(Answers, 144)]).admits(Answers, Rank::Urgent, 1));
@@ -410,7 +390,8 @@ mod tests {
     fn only_a_body_that_is_parsed_into_many_objects_needs_more_room() {
         let cost = |path, count| {
             let body = "{},".repeat(count).into();
-            cost_of_parsing(&Request::new(crate::wire::http::Method::Put, path, "", body))
+            let request = Request::new(crate::wire::http::Method::Put, path, "", body);
+            request.route().body.cost_of_parsing(&request)
         };
         assert!(cost("/v1/agent/service/register", 24_000).is_some_and(|it| 20 * MIB < it.1));
         assert_eq!(cost("/v1/txn", 400).map(|it| it.0), Some(Rank::Urgent));

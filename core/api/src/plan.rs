@@ -13,7 +13,6 @@ use tribune_state::{
     Author, Command, Entry, Outcome, Reply, Snapshot, Topic, combine, mesh, prepared_query, session,
 };
 
-use crate::endpoint;
 use crate::v1::agent::AgentCall;
 use crate::v1::event::{EventList, FireEvent};
 use crate::v1::keyring::KeyringCall;
@@ -183,9 +182,9 @@ pub enum Consistency {
     Stale,
 }
 
-/// Makes the plan for `request`. For an invalid request, that is the response with the error.
+/// Routes `request`, and makes its plan. For an invalid request, that is the response with the error.
 pub fn plan(request: &Request<'_>, caller: &Caller, context: &Context) -> Plan {
-    endpoint::plan(request, caller, context).unwrap_or_else(|error| Plan::Answer(error.into()))
+    request.route().plan(request, caller, context)
 }
 
 impl Plan {

@@ -1,6 +1,8 @@
 //! The answers that an agent repeats in an outage. It knows the health of its own instances better than such an
 //! answer does. [`OwnRows`] finds them in JSON, and [`OwnRecords`](crate::dns::OwnRecords) in DNS.
 
+mod record;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -9,10 +11,14 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tribune_state::catalog::SERF_HEALTH;
 
+use self::record::Check;
+pub(crate) use self::record::Instance;
+use crate::cached::is_local;
+use crate::endpoint::Listing;
 use crate::filter::Filter;
 use crate::plan::Context;
 use crate::v1::agent::AgentCall;
-use crate::wire::error::Error;
+use crate::wire::error::{Error, Outcome};
 use crate::wire::http::{FOUND_IN, KNOWN, Request, Response, UNREACHABLE};
 use crate::wire::parameter::{decode, pairs};
 
@@ -37,13 +43,10 @@ fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
     response.headers.iter().find(|it| it.0 == name).map(|it| &*it.1)
 }
 
-/// The current state of some instances of this agent, by id.
+/// The current state of some instances of this agent, by id. The empty id stands for the node. `None`: the agent no
+/// longer has the instance.
 #[derive(Debug, Default)]
-pub struct OwnHealth {
-    /// The empty id stands for the node. `None`: the agent no longer has the instance.
-    checks: BTreeMap<String, Option<Vec<Value>>>,
-    services: BTreeMap<String, Value>,
-}
+pub struct OwnHealth(BTreeMap<String, Option<Instance>>);
 
 impl OwnHealth {
     /// The call that reads the health of an instance.
@@ -57,33 +60,19 @@ impl OwnHealth {
 
     /// Records the response to that call.
     pub fn insert(&mut self, id: &str, response: &Response) {
-        if let Ok(health) = serde_json::from_slice::<Value>(&response.body) {
-            let checks = match health.as_object().filter(|_| id.is_empty()) {
-                Some(by_id) => by_id.values().cloned().collect(),
-                None => checks(&health).into(),
-            };
-            self.checks.insert(id.to_owned(), (response.status != 404).then_some(checks));
-            self.services.insert(id.to_owned(), health["Service"].clone());
-        }
+        let Ok(health) = serde_json::from_slice::<Value>(&response.body) else { return };
+        let instance = if let Some(by_id) = health.as_object().filter(|_| id.is_empty()) {
+            let checks = by_id.values().filter_map(Check::decode).collect();
+            Some(Instance { checks, ..Instance::default() })
+        } else {
+            Instance::decode(&health, Listing::Health)
+        };
+        self.0.insert(id.to_owned(), instance.filter(|_| response.outcome() != Outcome::NotFound));
     }
 
-    /// The definition of an instance.
-    pub(crate) fn service(&self, id: &str) -> Option<&Value> {
-        self.services.get(id).filter(|it| it.is_object())
-    }
-
-    /// Whether an instance still has these tags, and lacks those with `!`.
-    pub(crate) fn has_tags(&self, id: &str, wanted: &[impl AsRef<str>]) -> bool {
-        let Some(service) = self.service(id) else { return true };
-        let has = |tag: &str| texts(&service["Tags"]).any(|it| it.eq_ignore_ascii_case(tag));
-        let mut wanted = wanted.iter().map(AsRef::as_ref);
-        wanted.all(|it| has(it) || it.strip_prefix('!').is_some_and(|it| !has(it)))
-    }
-
-    /// Whether the instance is gone, or has a check whose id and status a list does not accept.
-    pub(crate) fn is_withdrawn(&self, id: &str, accepts: impl Fn(&str, &str) -> bool) -> bool {
-        let fails = |it: &Vec<Value>| statuses(it).any(|(id, status)| !accepts(id, status));
-        self.checks.get(id).is_some_and(|it| it.as_ref().is_none_or(fails))
+    /// Whether an instance is gone, or no longer `qualifies` for a list.
+    pub(crate) fn is_withdrawn(&self, id: &str, qualifies: impl Fn(&Instance) -> bool) -> bool {
+        self.0.get(id).is_some_and(|it| !it.as_ref().is_some_and(qualifies))
     }
 }
 
@@ -91,88 +80,80 @@ impl OwnHealth {
 #[derive(Debug)]
 pub struct OwnRows {
     body: Bytes,
-    kind: ListKind,
+    listing: Listing,
+    /// The statuses that remove an instance from the list.
+    excluded: &'static [&'static str],
     /// The tags that the list asks for. `None`: a filter or a prepared query may ask for any.
     tags: Option<Vec<String>>,
-    /// Where each row is in the body, and the id of its instance if it is this agent's. Invariant: one is.
-    rows: Vec<(Range<usize>, Option<String>)>,
+    /// Invariant: at least one is this agent's.
+    rows: Vec<Row>,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum ListKind {
-    All,
-    Passing,
-    /// A filter selects instances by their checks.
-    Filtered,
-    PreparedQuery,
-    /// The services of this agent's node.
-    Services,
-    Checks,
-    /// The checks with one status.
-    State,
+#[derive(Debug)]
+struct Row {
+    /// Where it is in the body.
+    span: Range<usize>,
+    /// Its record, if it is this agent's.
+    own: Option<Box<Instance>>,
 }
 
 impl OwnRows {
     /// Finds the instances of this agent in the answer to a request. `None`: it has none.
     pub fn of(request: &Request<'_>, body: &Bytes, context: &Context) -> Option<Self> {
-        let text = str::from_utf8(body).ok()?;
-        let node = Value::from(&*context.node).to_string();
-        let is_passing =
-            |(name, value): (&str, &str)| name == "passing" && !value.starts_with(['0', 'f', 'F']);
-        let is_remote = |(name, value): (&str, &str)| {
-            name == "dc" && !["", &*context.datacenter].contains(&value)
-        };
-        let filters =
-            |field| pairs(request.query).any(|it| it.0 == "filter" && it.1.contains(field));
-        let (kind, start) = match request.path.split('/').collect::<Vec<_>>()[..] {
-            _ if !text.contains(&node) => return None,
-            [_, _, "query", ..] => (ListKind::PreparedQuery, text.find(r#""Nodes":"#)?),
-            [_, _, "health", "service" | "connect", ..] if pairs(request.query).any(is_passing) => {
-                (ListKind::Passing, 0)
-            }
-            [_, _, "health", "service" | "connect", ..] if filters("Checks") => {
-                (ListKind::Filtered, 0)
-            }
-            [_, _, "catalog" | "health", "service" | "connect", ..] => (ListKind::All, 0),
+        let (route, node) = (request.route(), Value::from(&*context.node).to_string());
+        let text = str::from_utf8(body).ok().filter(|it| it.contains(&node))?;
+        let listing = route.cached?;
+        let start = match listing {
+            Listing::Execution => text.find(r#""Nodes":"#)?,
+            Listing::Instances | Listing::Health => 0,
             // The other rows do not name their datacenter.
-            _ if pairs(request.query).any(is_remote) => return None,
-            [_, _, "health", "node" | "checks", ..] | [_, _, "health", "state", "any"] => {
-                (ListKind::Checks, 0)
-            }
-            [_, _, "health", "state", _] => (ListKind::State, 0),
-            [_, _, "catalog", "node" | "node-services", name]
-                if name.eq_ignore_ascii_case(&context.node) =>
+            Listing::Checks | Listing::ChecksInState if is_local(request, context) => 0,
+            Listing::NodeServices
+                if is_local(request, context)
+                    && route.remainder(request.path).eq_ignore_ascii_case(&context.node) =>
             {
-                (ListKind::Services, elements(text, 0)?.get(1)?.start)
+                elements(text, 0)?.get(1)?.start
             }
-            _ => return None,
+            Listing::Other
+            | Listing::Keys
+            | Listing::Intentions
+            | Listing::NodeServices
+            | Listing::Checks
+            | Listing::ChecksInState => return None,
         };
-        let own_id = |row: &str| {
-            if kind == ListKind::Services {
-                let row: Value = row[after_key(row)?..].parse().ok()?;
-                return row["ID"].as_str().map(str::to_owned);
+        let own = |row: &str| {
+            if listing == Listing::NodeServices {
+                return Instance::decode(&row[after_key(row)?..].parse().ok()?, listing);
             }
             let row: Value = Some(row).filter(|it| it.contains(&node))?.parse().ok()?;
-            let (node, id) = match row.get("ServiceID") {
-                Some(id) => (&row, id),
-                None => (&row["Node"], &row["Service"]["ID"]),
-            };
+            let node = if row["Node"].is_object() { &row["Node"] } else { &row };
             let is_own = node["Node"] == *context.node
                 && node.get("Datacenter").is_none_or(|it| *it == *context.datacenter)
                 && row["CheckID"] != SERF_HEALTH;
-            id.as_str().filter(|_| is_own).map(str::to_owned)
+            is_own.then(|| Instance::decode(&row, listing))?
         };
-        let rows = elements(text, start)?.into_iter().map(|it| (it.clone(), own_id(&text[it])));
-        let tags = pairs(request.query).filter(|it| it.0 == "tag" && !it.1.is_empty());
-        let tags = (kind != ListKind::PreparedQuery && !filters("Tags"))
-            .then(|| tags.map(|it| decode(it.1).to_string()).collect());
-        let list = Self { body: body.clone(), kind, tags, rows: rows.collect() };
+        let row = |span: Range<usize>| Row { own: own(&text[span.clone()]).map(Box::new), span };
+        let rows = elements(text, start)?.into_iter().map(row).collect();
+
+        let values = |name| pairs(request.query).filter(move |it| it.0 == name).map(|it| it.1);
+        let filters = |field| values("filter").any(|it| it.contains(field));
+        let is_passing = values("passing").any(|it| !it.starts_with(['0', 'f', 'F']));
+        let excluded: &[_] = if listing == Listing::Health && is_passing {
+            &["warning", "critical"]
+        } else if listing == Listing::Health && filters("Checks") || listing == Listing::Execution {
+            &["critical"]
+        } else {
+            &[]
+        };
+        let tags = values("tag").filter(|it| !it.is_empty()).map(|it| decode(it).into_owned());
+        let tags = (listing != Listing::Execution && !filters("Tags")).then(|| tags.collect());
+        let list = Self { body: body.clone(), listing, excluded, tags, rows };
         (1..=OWN_MAX).contains(&list.ids().count()).then_some(list)
     }
 
     /// The ids of the agent's instances.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
-        self.rows.iter().filter_map(|it| it.1.as_deref())
+        self.rows.iter().filter_map(|it| Some(&*it.own.as_ref()?.service.id))
     }
 
     /// The body with the current health of these instances.
@@ -181,74 +162,53 @@ impl OwnRows {
     ///
     /// No instance of a prepared query is left. Only servers know which others it would select.
     pub fn amended(&self, health: &OwnHealth) -> Result<Bytes, Error> {
-        let (start, end) = (self.rows[0].0.start, self.rows[self.rows.len() - 1].0.end);
-        let rows = self.rows.iter().filter_map(|(place, id)| {
-            let row = self.body.slice(place.clone());
-            let Some(id) = id else { return Some(row) };
-            match self.kind {
-                ListKind::Services => Some(row).filter(|_| !health.is_withdrawn(id, |_, _| true)),
-                ListKind::Checks | ListKind::State => self.amended_check(row, id, health),
-                ListKind::All
-                | ListKind::Passing
-                | ListKind::Filtered
-                | ListKind::PreparedQuery => self.amended_row(row, id, health),
-            }
-        });
-        let mut parts = vec![self.body.slice(..start)];
-        parts.extend(rows.flat_map(|it| [Bytes::from_static(b","), it]).skip(1));
-        if parts.len() == 1 && self.kind == ListKind::PreparedQuery {
+        let rows = Vec::from_iter(self.rows.iter().filter_map(|it| self.render(it, health)));
+        if rows.is_empty() && self.listing == Listing::Execution {
             return Err(Error::NoServers);
         }
-        parts.push(self.body.slice(end..));
-        Ok(parts.concat().into())
+        let (start, end) = (self.rows[0].span.start, self.rows[self.rows.len() - 1].span.end);
+        Ok([&self.body[..start], &rows.join(&b','), &self.body[end..]].concat().into())
     }
 
-    /// `None`: the list no longer has the check.
-    fn amended_check(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
-        let Some(own) = health.checks.get(id) else { return Some(text) };
-        let mut row: Value = serde_json::from_slice(&text).ok()?;
-        let now = own.iter().flatten().find(|it| it["CheckID"] == row["CheckID"])?;
-        if now["Status"] == row["Status"] {
+    /// `None`: the list no longer has the row.
+    fn render(&self, row: &Row, health: &OwnHealth) -> Option<Bytes> {
+        let text = self.body.slice(row.span.clone());
+        let Some(listed) = row.own.as_deref() else { return Some(text) };
+        let Some(current) = health.0.get(&listed.service.id) else { return Some(text) };
+        let amended = self.amend(listed, current.as_ref()?)?;
+        if amended == *listed {
             return Some(text);
         }
-        (row["Status"], row["Output"]) = (now["Status"].clone(), now["Output"].clone());
-        (self.kind == ListKind::Checks).then(|| row.to_string().into())
+        Some(amended.render(listed, serde_json::from_slice(&text).ok()?, self.listing).into())
     }
 
-    /// `None`: the list no longer has the instance.
-    fn amended_row(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
-        let row: Value = serde_json::from_slice(&text).ok()?;
-        let before: BTreeMap<_, _> = statuses(checks(&row)).collect();
-        let accepts = |check: &str, status: &str| match self.kind {
-            // The servers have listed the instance with this status.
-            _ if before.get(check) == Some(&status) => true,
-            ListKind::All | ListKind::Services | ListKind::Checks | ListKind::State => true,
-            ListKind::Passing => status == "passing",
-            ListKind::Filtered | ListKind::PreparedQuery => status != "critical",
-        };
-        let prefix = if row.get("ServiceID").is_some() { "/Service" } else { "/Service/" };
-        let listed = row.pointer(&format!("{prefix}Tags")).into_iter().flat_map(texts);
-        let tags = self.tags.clone().unwrap_or_else(|| listed.map(str::to_owned).collect());
-        if health.is_withdrawn(id, accepts) || !health.has_tags(id, &tags) {
+    /// The record that the servers would list now. `None`: they would not list it.
+    fn amend(&self, listed: &Instance, current: &Instance) -> Option<Instance> {
+        let (mut amended, before) = (listed.clone(), listed.statuses());
+        if self.listing == Listing::NodeServices {
+            return Some(amended);
+        }
+        let has_changed = |it: &Check| before.get(&*it.id) != Some(&&*it.status);
+        if matches!(self.listing, Listing::Checks | Listing::ChecksInState) {
+            let check = current.checks.iter().find(|it| before.contains_key(&*it.id))?;
+            if has_changed(check) {
+                amended.checks = vec![check.clone()];
+            }
+            return (self.listing == Listing::Checks || !has_changed(check)).then_some(amended);
+        }
+        // A status with which the servers have listed the instance does not exclude it.
+        let excludes = |it: &Check| has_changed(it) && self.excluded.contains(&&*it.status);
+        let tags = self.tags.as_ref().unwrap_or(&listed.service.tags);
+        if current.checks.iter().any(excludes) || !current.has_tags(tags) {
             return None;
         }
-        let (Some(Some(own)), mut changed) = (health.checks.get(id), row.clone()) else {
-            return Some(text);
-        };
-        let of_agent = checks(&row).iter().filter(|it| it["CheckID"] == SERF_HEALTH);
-        let now: Vec<_> = of_agent.chain(own).cloned().collect();
-        if row.get("Checks").is_some() && before != statuses(&now).collect() {
-            changed["Checks"] = now.into();
+        amended.service = current.service.clone();
+        amended.checks.retain(|it| it.id == SERF_HEALTH);
+        amended.checks.extend(current.checks.iter().cloned());
+        if self.listing == Listing::Instances || amended.statuses() == before {
+            amended.checks.clone_from(&listed.checks);
         }
-        for field in ["Address", "Port", "Tags", "Meta", "Weights", "TaggedAddresses"] {
-            if let Some(now) = health.service(id).and_then(|it| it.get(field))
-                && let Some(listed) = changed.pointer_mut(&format!("{prefix}{field}"))
-                && !(is_empty(now) && is_empty(listed))
-            {
-                listed.clone_from(now);
-            }
-        }
-        Some(if changed == row { text } else { changed.to_string().into() })
+        Some(amended)
     }
 }
 
@@ -276,23 +236,6 @@ fn after_key(text: &str) -> Option<usize> {
 fn value_len(text: &str) -> Option<usize> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     values.next()?.ok().map(|_| values.byte_offset())
-}
-
-/// The catalog and the agent write empty lists differently.
-fn is_empty(value: &Value) -> bool {
-    matches!(&*value.to_string(), "null" | "[]" | "{}")
-}
-
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str)
-}
-
-fn checks(instance: &Value) -> &[Value] {
-    instance["Checks"].as_array().map_or(&[], Vec::as_slice)
-}
-
-fn statuses(checks: &[Value]) -> impl Iterator<Item = (&str, &str)> {
-    checks.iter().filter_map(|it| it["CheckID"].as_str().zip(it["Status"].as_str()))
 }
 
 /// An answer with more instances of the agent stays as it is, because each takes a call.
@@ -345,6 +288,9 @@ mod tests {
             assert_eq!(amended(&target, &list(Some("passing")), status), Some(list(want)));
         }
         let catalog = json!([{ "Node": "c1", "Datacenter": "dc1", "ServiceID": "web" }]);
+        let tagged = |tags| json!([{ "Node": "c1", "ServiceID": "web", "ServiceTags": tags }]);
+        let got = amended("/v1/catalog/service/a?", &tagged(Value::Null), Some("passing"));
+        assert_eq!(got, Some(tagged(json!(["c1", "],["]))));
         let got =
             [Some("critical"), None].map(|it| amended("/v1/catalog/service/a?", &catalog, it));
         assert_eq!(got, [Some(catalog), Some(json!([]))]);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::HttpAdmission;
-use crate::v1::{flags, ui};
+use crate::endpoint::Kind;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
 
@@ -61,8 +61,7 @@ impl HttpAdmission {
     /// Adds the headers that a provider of feature flags needs in a page of the other origin.
     #[inline]
     pub fn invite(&self, request: &Request<'_>, response: &mut Response) {
-        let is_below = |path| request.path.starts_with(path);
-        if self.other_origin.is_none() || !(is_below(flags::PROTOCOL) || is_below(flags::SETS)) {
+        if self.other_origin.is_none() || request.route().kind != Kind::Flags {
             return;
         }
         let headers: &[_] = if request.method == Method::Options {
@@ -97,7 +96,7 @@ impl Sender<'_> {
             Some(site) => site == "same-origin",
             // A sign-out must also work behind a proxy that replaces `Host`. It needs the cookie, which browsers keep from
             // the forms of other sites.
-            None if request.path == ui::SIGN_OUT => true,
+            None if request.route().kind == Kind::SignOut => true,
             None => self.origin.and_then(|it| it.split_once("://")).map(|it| it.1) == self.host,
         }
     }

@@ -11,7 +11,7 @@ use super::lookup::{self, Candidate};
 use super::name::{self, Lookup};
 use super::zone::Zone;
 use super::{Config, Question, service};
-use crate::repeated::{OWN_MAX, OwnHealth};
+use crate::repeated::{Instance, OWN_MAX, OwnHealth};
 use crate::v1::coordinate::Coordinates;
 use crate::v1::query::{Execution, Resolved};
 use crate::wire::http::{OWN_RECORDS, Response};
@@ -130,11 +130,16 @@ impl OwnRecords {
         };
         let mut withdrawn: BTreeSet<_> = self.instances.iter().map(|it| &it.1).collect();
         for (id, destination) in &self.instances {
-            let has_moved =
-                health.service(id).zip(self.registered.get(id)).is_some_and(|(now, it)| {
-                    now["Address"] != it.0 || destination.1.is_some() && now["Port"] != it.1
+            let qualifies = |now: &Instance| {
+                let has_moved = self.registered.get(id).is_some_and(|(address, port)| {
+                    now.service.address != *address
+                        || destination.1.is_some() && now.service.port != *port
                 });
-            if !has_moved && health.has_tags(id, &self.tags) && !health.is_withdrawn(id, accepts) {
+                !has_moved
+                    && now.has_tags(&self.tags)
+                    && now.checks.iter().all(|it| accepts(&it.id, &it.status))
+            };
+            if !health.is_withdrawn(id, qualifies) {
                 withdrawn.remove(destination);
             }
         }

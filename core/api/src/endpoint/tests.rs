@@ -1,9 +1,14 @@
+use super::path::invalid_escape;
 use super::*;
+
+fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
+    Route::of(method, path).check(method, path)
+}
 
 /// The result of looking up a path, in one line.
 fn show(path: &str) -> String {
     match find(Method::Get, path) {
-        Ok(Found::Route(route, rest)) => {
+        Ok(Found::Endpoint(route, rest)) => {
             format!("{} {:?}", route.path, String::from_utf8_lossy(&rest))
         }
         Ok(Found::Moved(to)) => format!("moved {to}"),
@@ -67,7 +72,8 @@ fn an_endpoint_that_only_the_original_has_is_not_a_404() {
 fn without_access_control_its_endpoints_are_refused() {
     for path in ["/v1/acl/tokens", "/v1/agent/token/default"] {
         let request = Request::new(Method::Get, path, "", Default::default());
-        let plan = plan(&request, &Caller::UNRESTRICTED, &Context::new("dc1", "n1"));
+        let plan =
+            request.route().try_plan(&request, &Caller::UNRESTRICTED, &Context::new("dc1", "n1"));
         assert!(matches!(plan, Err(Error::NoAcl)), "{path}");
     }
 }
@@ -76,7 +82,7 @@ fn without_access_control_its_endpoints_are_refused() {
 fn every_endpoint_can_be_reached() {
     for path in paths() {
         let request = if path.ends_with('/') { format!("{path}x") } else { path.to_owned() };
-        let Ok(Found::Route(found, _)) = find(Method::Get, &request) else {
+        let Ok(Found::Endpoint(found, _)) = find(Method::Get, &request) else {
             panic!("no endpoint at {request}")
         };
         assert_eq!(found.path, path, "its path must begin with the name of its module");
@@ -85,31 +91,53 @@ fn every_endpoint_can_be_reached() {
 
 #[test]
 fn no_endpoint_is_listed_twice() {
-    for (_, endpoints) in MODULES {
-        for (n, (method, path, _)) in endpoints.iter().enumerate() {
-            let twice = endpoints[..n].iter().any(|it| (it.0, it.1) == (*method, *path));
-            assert!(!twice, "{method:?} {path}");
-        }
-    }
+    assert_eq!(std::collections::BTreeSet::from_iter(all()).len(), count());
 }
 
 #[test]
 fn every_path_lists_its_methods() {
-    for path in paths() {
-        let Ok(Found::Route(route, _)) = find(Method::Get, path) else {
-            panic!("no endpoint at {path}")
+    let answer = |method, path| {
+        let request = Request::new(method, path, "", Default::default());
+        let mut context = Context::new("dc1", "n1");
+        context.acl.mode = crate::acl::Mode::Enforcing;
+        let Plan::Answer(response) =
+            request.route().plan(&request, &Caller::UNRESTRICTED, &context)
+        else {
+            panic!("{path} has the method {method:?}")
         };
-        let allow = [("Allow", route.allow())];
-        let options = route.refuse(Method::Options);
-        assert_eq!((options.status, &options.headers[..]), (200, &allow[..]), "{path}");
-        let patch = route.refuse(Method::Patch);
-        assert_eq!((patch.status, &patch.headers[..]), (405, &allow[..]), "{path}");
+        response
+    };
+    for path in paths() {
+        let (options, patch) = (answer(Method::Options, path), answer(Method::Patch, path));
+        assert_eq!((options.status, options.headers[0].0), (200, "Allow"), "{path}");
+        assert_eq!((patch.status, &patch.headers), (405, &options.headers), "{path}");
         assert_eq!(patch.body, "method PATCH not allowed");
     }
-    let Ok(Found::Route(kv, _)) = find(Method::Get, "/v1/kv/a") else {
-        panic!("no endpoint for keys")
-    };
-    assert_eq!(kv.allow(), "OPTIONS,GET,PUT,DELETE");
+    assert_eq!(answer(Method::Options, "/v1/kv/a").headers[0].1, "OPTIONS,GET,PUT,DELETE");
+}
+
+#[test]
+fn a_route_has_the_properties_of_its_endpoint_however_the_path_is_spelled() {
+    for (method, path, kind, cached) in [
+        (Method::Put, "/v1/kv/a/stream", Kind::Key, Some(Listing::Keys)),
+        (Method::Put, "/v1/%6bv/a", Kind::Key, Some(Listing::Keys)),
+        (Method::Post, "/v1/kv/a", Kind::Key, Some(Listing::Keys)),
+        (Method::Get, "/v1/query/a/execute", Kind::General, Some(Listing::Execution)),
+        (Method::Get, "/v1/query/a/explain", Kind::General, None),
+        (Method::Get, "/v1/health/state/any", Kind::General, Some(Listing::Checks)),
+        (Method::Options, "/ofrep/v1/evaluate/flags", Kind::Flags, None),
+        (Method::Head, "/ui/dc1/kv/sign-in", Kind::Page, None),
+        (Method::Post, "/ui/sign-out", Kind::SignOut, None),
+        (Method::Get, "/v1/ui/sign-in", Kind::General, None),
+    ] {
+        let route = Route::of(method, path);
+        assert_eq!(
+            (route.kind, route.cached, route.may_block("")),
+            (kind, cached, false),
+            "{path}"
+        );
+    }
+    assert!(Route::of(Method::Post, "/v1/acl/logi%6e").is_login);
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub use self::render::Written;
 pub use self::secret::{HIDDEN, split_token};
 pub use self::settings::{AgentToken, Credential, DownPolicy, Mode, Settings};
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{self, Endpoint, Priority, Properties};
 use crate::plan::Plan;
 use crate::v1::login::{self, oidc};
 use crate::wire::body;
@@ -33,57 +33,74 @@ use crate::wire::error::uuid_error_text;
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Put, BOOTSTRAP, |ask| {
+    Put.at(BOOTSTRAP, |ask| {
         change(ask, Change::Bootstrap(draft::bootstrap_secret(&ask.request.body)?))
-    }),
-    (Post, login::PATH, |ask| {
+    })
+    .with(kind(endpoint::Kind::Bootstrap)),
+    Post.at(login::PATH, |ask| {
         change(ask, Change::Login(login::Request::parse(&ask.request.body)?))
+    })
+    .with(LOGIN),
+    Post.at(oidc::AUTH_URL, |ask| {
+        change(ask, Change::Login(oidc::parse_begin(&ask.request.body)?))
     }),
-    (Post, oidc::AUTH_URL, |ask| change(ask, Change::Login(oidc::parse_begin(&ask.request.body)?))),
-    (Post, oidc::CALLBACK, |ask| {
+    Post.at(oidc::CALLBACK, |ask| {
         change(ask, Change::Login(oidc::parse_callback(&ask.request.body)?))
-    }),
-    (Post, LOGOUT, |ask| change(ask, Change::Logout)),
-    (Get, "/v1/acl/replication", |ask| ask.read(Query::Replication)),
-    (Get, "/v1/acl/explain", explain),
-    (Get, "/v1/acl/token/self", |ask| ask.read(Query::Own(ask.request.token.map(|it| it.owned())))),
-    (Get, "/v1/acl/policy/name/", |ask| {
+    })
+    .with(LOGIN),
+    Post.at(LOGOUT, |ask| change(ask, Change::Logout)),
+    Get.at("/v1/acl/replication", |ask| ask.read(Query::Replication)),
+    Get.at("/v1/acl/explain", explain),
+    Get.at("/v1/acl/token/self", |ask| {
+        ask.read(Query::Own(ask.request.token.map(|it| it.owned())))
+    })
+    .with(kind(endpoint::Kind::OwnToken)),
+    Get.at("/v1/acl/policy/name/", |ask| {
         read(ask, Target::Name(Kind::Policy, ask.name("Missing policy Name")?))
     }),
-    (Get, "/v1/acl/role/name/", |ask| {
+    Get.at("/v1/acl/role/name/", |ask| {
         read(ask, Target::Name(Kind::Role, ask.name("Missing role Name")?))
     }),
-    (Get, "/v1/acl/tokens", |ask| list(ask, Kind::Token)),
-    (Put, "/v1/acl/token", |ask| create(ask, Kind::Token)),
-    (Get, "/v1/acl/token/", |ask| read(ask, target(ask, Kind::Token)?)),
-    (Put, "/v1/acl/token/", |ask| update(ask, Kind::Token)),
-    (Delete, "/v1/acl/token/", |ask| delete(ask, Kind::Token)),
-    (Get, "/v1/acl/policies", |ask| list(ask, Kind::Policy)),
-    (Put, "/v1/acl/policy", |ask| create(ask, Kind::Policy)),
-    (Get, "/v1/acl/policy/", |ask| read(ask, target(ask, Kind::Policy)?)),
-    (Put, "/v1/acl/policy/", |ask| update(ask, Kind::Policy)),
-    (Delete, "/v1/acl/policy/", |ask| delete(ask, Kind::Policy)),
-    (Get, "/v1/acl/roles", |ask| list(ask, Kind::Role)),
-    (Put, "/v1/acl/role", |ask| create(ask, Kind::Role)),
-    (Get, "/v1/acl/role/", |ask| read(ask, target(ask, Kind::Role)?)),
-    (Put, "/v1/acl/role/", |ask| update(ask, Kind::Role)),
-    (Delete, "/v1/acl/role/", |ask| delete(ask, Kind::Role)),
-    (Get, "/v1/acl/auth-methods", |ask| list(ask, Kind::AuthMethod)),
-    (Put, "/v1/acl/auth-method", |ask| create(ask, Kind::AuthMethod)),
-    (Get, "/v1/acl/auth-method/", |ask| read(ask, target(ask, Kind::AuthMethod)?)),
-    (Put, "/v1/acl/auth-method/", |ask| update(ask, Kind::AuthMethod)),
-    (Delete, "/v1/acl/auth-method/", |ask| delete(ask, Kind::AuthMethod)),
-    (Get, "/v1/acl/binding-rules", |ask| list(ask, Kind::BindingRule)),
-    (Put, "/v1/acl/binding-rule", |ask| create(ask, Kind::BindingRule)),
-    (Get, "/v1/acl/binding-rule/", |ask| read(ask, target(ask, Kind::BindingRule)?)),
-    (Put, "/v1/acl/binding-rule/", |ask| update(ask, Kind::BindingRule)),
-    (Delete, "/v1/acl/binding-rule/", |ask| delete(ask, Kind::BindingRule)),
-    (Get, "/v1/acl/templated-policies", |ask| ask.read(Query::Templates)),
-    (Get, "/v1/acl/templated-policy/name/", |ask| ask.read(Query::Template(template(ask)?.name))),
-    (Post, "/v1/acl/templated-policy/preview/", preview),
-    (Get, RULES, internal::rules),
-    (Get, internal::CHANGES, internal::changes),
+    Get.at("/v1/acl/tokens", |ask| list(ask, Kind::Token)),
+    Put.at("/v1/acl/token", |ask| create(ask, Kind::Token)),
+    Get.at("/v1/acl/token/", |ask| read(ask, target(ask, Kind::Token)?)),
+    Put.at("/v1/acl/token/", |ask| update(ask, Kind::Token)),
+    Delete.at("/v1/acl/token/", |ask| delete(ask, Kind::Token)),
+    Get.at("/v1/acl/policies", |ask| list(ask, Kind::Policy)),
+    Put.at("/v1/acl/policy", |ask| create(ask, Kind::Policy)),
+    Get.at("/v1/acl/policy/", |ask| read(ask, target(ask, Kind::Policy)?)),
+    Put.at("/v1/acl/policy/", |ask| update(ask, Kind::Policy)),
+    Delete.at("/v1/acl/policy/", |ask| delete(ask, Kind::Policy)),
+    Get.at("/v1/acl/roles", |ask| list(ask, Kind::Role)),
+    Put.at("/v1/acl/role", |ask| create(ask, Kind::Role)),
+    Get.at("/v1/acl/role/", |ask| read(ask, target(ask, Kind::Role)?)),
+    Put.at("/v1/acl/role/", |ask| update(ask, Kind::Role)),
+    Delete.at("/v1/acl/role/", |ask| delete(ask, Kind::Role)),
+    Get.at("/v1/acl/auth-methods", |ask| list(ask, Kind::AuthMethod)),
+    Put.at("/v1/acl/auth-method", |ask| create(ask, Kind::AuthMethod)),
+    Get.at("/v1/acl/auth-method/", |ask| read(ask, target(ask, Kind::AuthMethod)?)),
+    Put.at("/v1/acl/auth-method/", |ask| update(ask, Kind::AuthMethod)),
+    Delete.at("/v1/acl/auth-method/", |ask| delete(ask, Kind::AuthMethod)),
+    Get.at("/v1/acl/binding-rules", |ask| list(ask, Kind::BindingRule)),
+    Put.at("/v1/acl/binding-rule", |ask| create(ask, Kind::BindingRule)),
+    Get.at("/v1/acl/binding-rule/", |ask| read(ask, target(ask, Kind::BindingRule)?)),
+    Put.at("/v1/acl/binding-rule/", |ask| update(ask, Kind::BindingRule)),
+    Delete.at("/v1/acl/binding-rule/", |ask| delete(ask, Kind::BindingRule)),
+    Get.at("/v1/acl/templated-policies", |ask| ask.read(Query::Templates)),
+    Get.at("/v1/acl/templated-policy/name/", |ask| ask.read(Query::Template(template(ask)?.name))),
+    Post.at("/v1/acl/templated-policy/preview/", preview),
+    Get.at(RULES, internal::rules)
+        .with(Properties { priority: Priority::Essential, ..kind(endpoint::Kind::TokenRules) }),
+    Get.at(internal::CHANGES, internal::changes).with(kind(endpoint::Kind::TokenChanges)),
 ];
+
+/// The properties of the endpoints above that name none.
+pub(crate) const DEFAULT: Properties = Properties { needs_acl: true, ..Properties::DEFAULT };
+const LOGIN: Properties = Properties { is_login: true, ..DEFAULT };
+
+const fn kind(kind: endpoint::Kind) -> Properties {
+    Properties { kind, ..DEFAULT }
+}
 
 /// The path of the request for the first management token.
 pub const BOOTSTRAP: &str = "/v1/acl/bootstrap";

@@ -18,7 +18,7 @@ use tribune_state::Status;
 
 pub(crate) use self::render::AgentService;
 use crate::ask::{Ask, parse_bool};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Body, Endpoint, Priority, Properties};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Plan, PoolCall};
 use crate::v1::acl::{AgentToken, Credential};
@@ -38,81 +38,90 @@ pub use stats::{
 };
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/agent/self", |ask| {
+    Get.at("/v1/agent/self", |ask| {
         plan(AgentCall::Itself { pretty: ask.pretty(), runtime: Runtime::default() })
-    }),
-    (Get, "/v1/agent/host", |ask| plan(AgentCall::Host { pretty: ask.pretty() })),
-    (Get, "/v1/agent/version", |ask| plan(AgentCall::Version { pretty: ask.pretty() })),
-    (Get, "/v1/agent/members", |ask| {
+    })
+    .with(ESSENTIAL),
+    Get.at("/v1/agent/host", |ask| plan(AgentCall::Host { pretty: ask.pretty() })),
+    Get.at("/v1/agent/version", |ask| plan(AgentCall::Version { pretty: ask.pretty() })),
+    Get.at("/v1/agent/members", |ask| {
         let (wan, filter) = (ask.filled("wan").is_some(), ask.filter(Rows::Members)?);
         plan(AgentCall::Members { wan, filter, pretty: ask.pretty() })
-    }),
-    (Get, "/v1/agent/services", |ask| {
+    })
+    .with(ESSENTIAL),
+    Get.at("/v1/agent/services", |ask| {
         plan(AgentCall::Services { filter: ask.filter(Rows::AgentServices)?, pretty: ask.pretty() })
     }),
-    (Get, "/v1/agent/service/", |ask| {
+    Get.at("/v1/agent/service/", |ask| {
         let (id, pretty, (_, wait)) = (ask.rest_text(), ask.pretty(), ask.waiting()?);
         let seen = ask.filled("hash").map(ToOwned::to_owned);
         plan(AgentCall::Service(ServiceRead { id, pretty, seen, wait }))
     }),
-    (Put, "/v1/agent/service/register", register_service),
-    (Put, "/v1/agent/service/deregister/", |ask| {
+    Put.at("/v1/agent/service/register", register_service),
+    Put.at("/v1/agent/service/deregister/", |ask| {
         let id = ask.name("ServiceID missing")?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::DeregisterService { id })))
     }),
-    (Put, "/v1/agent/service/maintenance/", |ask| {
+    Put.at("/v1/agent/service/maintenance/", |ask| {
         let id = ask.name("Missing service ID")?;
         let (enable, reason) = maintenance(ask)?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::ServiceMaintenance { id, enable, reason })))
     }),
-    (Get, "/v1/agent/health/service/id/", |ask| {
+    Get.at("/v1/agent/health/service/id/", |ask| {
         let id = ask.name("Bad request: Missing serviceID")?;
         plan(AgentCall::HealthById { id, text: wants_text(ask), pretty: ask.pretty() })
     }),
-    (Get, "/v1/agent/health/service/name/", |ask| {
+    Get.at("/v1/agent/health/service/name/", |ask| {
         let name = ask.name("Bad request: Missing service Name")?;
         plan(AgentCall::HealthByName { name, text: wants_text(ask), pretty: ask.pretty() })
     }),
-    (Put, "/v1/agent/maintenance", |ask| {
+    Put.at("/v1/agent/maintenance", |ask| {
         let (enable, reason) = maintenance(ask)?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::Maintenance { enable, reason })))
     }),
-    (Get, "/v1/agent/checks", |ask| {
+    Get.at("/v1/agent/checks", |ask| {
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
     }),
-    (Get, "/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
-    (Get, "/v1/agent/xds/listeners", |ask| {
+    Get.at("/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
+    Get.at("/v1/agent/xds/listeners", |ask| {
         plan(AgentCall::Xds { list: XdsList::Listeners, pretty: ask.pretty() })
     }),
-    (Get, "/v1/agent/xds/clients", |ask| {
+    Get.at("/v1/agent/xds/clients", |ask| {
         plan(AgentCall::Xds { list: XdsList::Clients, pretty: ask.pretty() })
     }),
-    (Put, "/v1/agent/check/register", |ask| {
+    Put.at("/v1/agent/check/register", |ask| {
         let mut definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
         keep_token(ask, &mut definition.token);
         plan(AgentCall::RegisterCheck { definition })
     }),
-    (Put, "/v1/agent/check/deregister/", |ask| {
+    Put.at("/v1/agent/check/deregister/", |ask| {
         plan(AgentCall::DeregisterCheck { id: ask.name("CheckID missing")? })
     }),
-    (Put, "/v1/agent/check/pass/", |ask| report(ask, Status::Passing)),
-    (Put, "/v1/agent/check/warn/", |ask| report(ask, Status::Warning)),
-    (Put, "/v1/agent/check/fail/", |ask| report(ask, Status::Critical)),
-    (Put, "/v1/agent/check/update/", update_check),
-    (Get, "/v1/agent/metrics", metrics::metrics),
-    (Get, "/v1/agent/metrics/stream", metrics::stream),
-    (Get, "/v1/agent/monitor", log::monitor),
-    (Put, "/v1/agent/token/", set_token),
-    (Put, "/v1/agent/leave", |_| plan(AgentCall::Leave)),
-    (Put, "/v1/agent/reload", |_| plan(AgentCall::Reload)),
-    (Put, "/v1/agent/join/", |ask| {
+    Put.at("/v1/agent/check/pass/", |ask| report(ask, Status::Passing)),
+    Put.at("/v1/agent/check/warn/", |ask| report(ask, Status::Warning)),
+    Put.at("/v1/agent/check/fail/", |ask| report(ask, Status::Critical)),
+    Put.at("/v1/agent/check/update/", update_check)
+        .with(Properties { body: Body::CheckOutput, ..DEFAULT }),
+    Get.at("/v1/agent/metrics", metrics::metrics).with(ESSENTIAL),
+    Get.at("/v1/agent/metrics/stream", metrics::stream)
+        .with(Properties { always_blocks: true, ..ESSENTIAL }),
+    Get.at("/v1/agent/monitor", log::monitor).with(Properties { always_blocks: true, ..DEFAULT }),
+    Put.at("/v1/agent/token/", set_token).with(Properties { needs_acl: true, ..DEFAULT }),
+    Put.at("/v1/agent/leave", |_| plan(AgentCall::Leave)),
+    Put.at("/v1/agent/reload", |_| plan(AgentCall::Reload)),
+    Put.at("/v1/agent/join/", |ask| {
         Ok(Plan::Pool(PoolCall::Join { address: ask.rest_text(), wan: is_wan(ask) }))
     }),
-    (Put, "/v1/agent/force-leave/", |ask| {
+    Put.at("/v1/agent/force-leave/", |ask| {
         let (node, prune, wan) = (ask.rest_text(), ask.has("prune"), is_wan(ask));
         Ok(at_agent(ask, Plan::Pool(PoolCall::ForceLeave { node, prune, wan })))
     }),
 ];
+
+/// The properties of the endpoints above that name none.
+pub(crate) const DEFAULT: Properties =
+    Properties { priority: Priority::Local, ..Properties::DEFAULT };
+const ESSENTIAL: Properties = Properties { priority: Priority::Essential, ..DEFAULT };
 
 /// A request about the agent itself, which [`perform`] executes. `pretty`: the client wants
 /// indented JSON.

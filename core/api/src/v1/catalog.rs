@@ -18,7 +18,7 @@ use tribune_state::{
 
 use self::place::{locality, ports, socket_path};
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{
     Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
 };
@@ -31,27 +31,36 @@ use crate::wire::http::Method::{Get, Put};
 use crate::wire::json::{Json, Map, Or, Raw, Render, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/catalog/nodes", |ask| ask.list(Query::Nodes(ask.selection(Rows::Nodes)?))),
-    (Get, "/v1/catalog/services", |ask| ask.read(Query::Services(ask.selection(Rows::Instances)?))),
-    (Get, "/v1/catalog/service/", |ask| service(ask, Route::Direct)),
-    (Get, "/v1/catalog/connect/", |ask| service(ask, Route::Connect)),
-    (Get, "/v1/catalog/gateway-services/", |ask| {
+    Get.at("/v1/catalog/nodes", |ask| ask.list(Query::Nodes(ask.selection(Rows::Nodes)?))),
+    Get.at("/v1/catalog/services", |ask| {
+        ask.read(Query::Services(ask.selection(Rows::Instances)?))
+    }),
+    Get.at("/v1/catalog/service/", |ask| service(ask, Route::Direct)).with(INSTANCES),
+    Get.at("/v1/catalog/connect/", |ask| service(ask, Route::Connect)).with(INSTANCES),
+    Get.at("/v1/catalog/gateway-services/", |ask| {
         ask.read(Query::Gateway(ask.name("Missing gateway name")?))
     }),
-    (Get, "/v1/catalog/node/", |ask| {
+    Get.at("/v1/catalog/node/", |ask| {
         let node = ask.name("Missing node name")?;
         ask.read(Query::Node { node, selection: ask.selection(Rows::Services)? })
-    }),
-    (Get, "/v1/catalog/node-services/", |ask| {
+    })
+    .with(NODE),
+    Get.at("/v1/catalog/node-services/", |ask| {
         let node = ask.name("Missing node name")?;
         ask.read(Query::NodeServices { node, selection: ask.selection(Rows::Services)? })
-    }),
-    (Get, "/v1/catalog/datacenters", |ask| {
+    })
+    .with(NODE),
+    Get.at("/v1/catalog/datacenters", |ask| {
         Ok(Plan::Status(StatusCall::Datacenters { pretty: ask.pretty() }))
     }),
-    (Put, "/v1/catalog/register", register),
-    (Put, "/v1/catalog/deregister", deregister),
+    Put.at("/v1/catalog/register", register),
+    Put.at("/v1/catalog/deregister", deregister),
 ];
+
+/// The properties of the endpoints above that name none.
+pub(crate) const DEFAULT: Properties = Properties::cached(Listing::Other);
+const INSTANCES: Properties = Properties::cached(Listing::Instances);
+const NODE: Properties = Properties::cached(Listing::NodeServices);
 
 /// A query to the catalog.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

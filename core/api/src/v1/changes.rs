@@ -35,7 +35,7 @@ use tribune_state::change_log::{BeforeAfter, Change, ChangeLog};
 use tribune_state::{HealthInstance, Instance, Node, Reader, Snapshot, Topic, kv};
 
 use crate::ask::{Ask, distinct};
-use crate::endpoint::{self, Endpoint};
+use crate::endpoint::{self, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, visibility_of_services};
 use crate::filter::{Filter, Rows};
 use crate::limits::{Limit, Steps};
@@ -49,7 +49,9 @@ use crate::wire::http::Method::Get;
 use crate::wire::http::{Content, FILTERED, Response};
 use crate::wire::json::{Json, Render, Text, object};
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/changes/", changes)];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[Get
+    .at("/v1/changes/", changes)
+    .with(Properties { always_blocks: true, ..Properties::DEFAULT })];
 
 /// A request for the changes of a table.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -23,7 +23,7 @@ use crate::wire::http::Method::{Delete, Get, Put};
 use crate::wire::json::{Json, List, Raw};
 
 pub(crate) const ENDPOINTS: &[Endpoint] =
-    &[(Put, "/v1/config", write), (Get, "/v1/config/", read), (Delete, "/v1/config/", delete)];
+    &[Put.at("/v1/config", write), Get.at("/v1/config/", read), Delete.at("/v1/config/", delete)];
 
 /// A query for configuration entries.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -96,11 +96,9 @@ fn read(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn write(ask: &Ask<'_>) -> Result<Plan, Error> {
-    let entry = parse(&limited_body(ask)?).map_err(|error| match error.status() {
-        400 => {
-            Error::bad(format!("Bad request: Request decoding failed: {}", body::reason(&error)))
-        }
-        _ => error,
+    let entry = parse(&limited_body(ask)?).map_err(|error| {
+        let Error::BadRequest(_) = error else { return error };
+        Error::bad(format!("Bad request: Request decoding failed: {}", body::reason(&error)))
     })?;
     check_subset(&document(&entry))?;
     ask.commit(Command::SetEntry { entry: entry.into(), cas: ask.number("cas")?.map(Index) })

@@ -9,7 +9,7 @@ use tribune_state::Topic;
 use tribune_state::mesh::{self, Command, Intention, WILDCARD, split_name};
 
 use crate::ask::{Ask, distinct};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Context, Plan, WriteAnswer};
@@ -21,20 +21,20 @@ use crate::wire::http::Method::{Delete, Get, Post, Put};
 use crate::wire::json::{Base64, Json, Render, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/connect/intentions", |ask| ask.read(Query::List(ask.filter(Rows::Intentions)?))),
-    (Post, "/v1/connect/intentions", |ask| {
+    Get.at("/v1/connect/intentions", |ask| ask.read(Query::List(ask.filter(Rows::Intentions)?))),
+    Post.at("/v1/connect/intentions", |ask| {
         let command = Command::CreateIntention(validated(decode(ask)?)?);
         Ok(ask.commit_in("", command, WriteAnswer::Id(Uuid(0))))
     }),
-    (Get, "/v1/connect/intentions/", |ask| ask.read(Query::ById(id(ask)?))),
-    (Put, "/v1/connect/intentions/", |ask| {
+    Get.at("/v1/connect/intentions/", |ask| ask.read(Query::ById(id(ask)?))),
+    Put.at("/v1/connect/intentions/", |ask| {
         let id = id(ask)?;
         let command = Command::UpdateIntention(validated(Intention { id, ..decode(ask)? })?);
         Ok(ask.commit_in("", command, WriteAnswer::Id(id)))
     }),
-    (Delete, "/v1/connect/intentions/", |ask| ask.commit(Command::DeleteIntention(id(ask)?))),
-    (Get, "/v1/connect/intentions/exact", |ask| ask.read(Query::Exact(names(ask)?))),
-    (Put, "/v1/connect/intentions/exact", |ask| {
+    Delete.at("/v1/connect/intentions/", |ask| ask.commit(Command::DeleteIntention(id(ask)?))),
+    Get.at("/v1/connect/intentions/exact", |ask| ask.read(Query::Exact(names(ask)?))),
+    Put.at("/v1/connect/intentions/exact", |ask| {
         let [source, destination] = names(ask)?;
         ask.commit(Command::SetIntention(validated(Intention {
             source,
@@ -42,12 +42,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
             ..decode(ask)?
         })?))
     }),
-    (Delete, "/v1/connect/intentions/exact", |ask| {
+    Delete.at("/v1/connect/intentions/exact", |ask| {
         let [source, destination] = names(ask)?;
         ask.commit(Command::UnsetIntention { source, destination })
     }),
-    (Get, "/v1/connect/intentions/check", |ask| ask.read(Query::Check(names(ask)?))),
-    (Get, "/v1/connect/intentions/match", matching),
+    Get.at("/v1/connect/intentions/check", |ask| ask.read(Query::Check(names(ask)?))),
+    Get.at("/v1/connect/intentions/match", matching).with(Properties::cached(Listing::Intentions)),
 ];
 
 /// A query for intentions.

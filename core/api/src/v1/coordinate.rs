@@ -28,12 +28,12 @@ use crate::wire::http::Method::{Get, Put};
 use crate::wire::json::{Json, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/coordinate/nodes", |ask| enabled(ask)?.read(Query::Nodes)),
-    (Get, "/v1/coordinate/node/", |ask| {
+    Get.at("/v1/coordinate/nodes", |ask| enabled(ask)?.read(Query::Nodes)),
+    Get.at("/v1/coordinate/node/", |ask| {
         enabled(ask)?.read(Query::Node(ask.name("Missing node name")?))
     }),
-    (Get, "/v1/coordinate/datacenters", |ask| enabled(ask)?.read(Query::Datacenters)),
-    (Put, "/v1/coordinate/update", update),
+    Get.at("/v1/coordinate/datacenters", |ask| enabled(ask)?.read(Query::Datacenters)),
+    Put.at("/v1/coordinate/update", update),
 ];
 
 /// A query to the coordinates.

@@ -13,7 +13,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Body, Endpoint, Properties};
 use crate::plan::{Plan, PoolCall};
 use crate::regexp::compile;
 use crate::wire::error::Error;
@@ -21,8 +21,10 @@ use crate::wire::http::Method::{Get, Put};
 use crate::wire::http::Response;
 use crate::wire::json::{Base64, Json, object};
 
-pub(crate) const ENDPOINTS: &[Endpoint] =
-    &[(Put, "/v1/event/fire/", fire), (Get, "/v1/event/list", list)];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Put.at("/v1/event/fire/", fire).with(Properties { body: Body::Other, ..Properties::DEFAULT }),
+    Get.at("/v1/event/list", list),
+];
 
 /// The name of the events that announce a job of `exec`. They are listed only by this name.
 pub const REMOTE_EXEC: &str = "_rexec";

@@ -36,7 +36,7 @@ use self::failure::{Code, Failure};
 use self::flag::{Flag, Resolution};
 pub(crate) use self::rule::Input;
 use crate::ask::Ask;
-use crate::endpoint::{self, Endpoint};
+use crate::endpoint::{self, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::limits::Limit;
 use crate::plan::{Consistency, Context, Plan, Read};
@@ -47,14 +47,18 @@ use crate::wire::http::{Content, Request, Response};
 use crate::wire::json::{Json, Raw, Render, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Post, ALL, |ask| plan(ask, "", "")),
-    (Post, ONE, |ask| plan(ask, "", &ask.rest_text())),
-    (Post, SETS, |ask| {
+    Post.at(ALL, |ask| plan(ask, "", "")),
+    Post.at(ONE, |ask| plan(ask, "", &ask.rest_text())),
+    Post.at(SETS, |ask| {
         let rest = ask.rest_text();
         let (set, name) = set_and_name(&rest).ok_or(Error::UnknownPath)?;
         plan(ask, &format!("{set}/"), name)
     }),
 ];
+
+/// The properties of the endpoints above.
+pub(crate) const DEFAULT: Properties =
+    Properties { kind: endpoint::Kind::Flags, body: endpoint::Body::Other, ..Properties::DEFAULT };
 
 /// The evaluation of one flag, or of all flags of a set.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

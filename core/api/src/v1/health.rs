@@ -8,7 +8,7 @@ use tribune_state::mesh::Route;
 use tribune_state::{Check, HealthInstance, Reader, Snapshot, Status, Topic, catalog};
 
 use crate::ask::{self, Ask};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{
     Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
 };
@@ -22,22 +22,30 @@ use crate::wire::http::Method::Get;
 use crate::wire::json::{Json, Object, Or, Render, fields, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/health/service/", |ask| service(ask, Route::Direct)),
-    (Get, "/v1/health/connect/", |ask| service(ask, Route::Connect)),
-    (Get, "/v1/health/ingress/", |ask| service(ask, Route::Ingress)),
-    (Get, "/v1/health/checks/", |ask| {
+    Get.at("/v1/health/service/", |ask| service(ask, Route::Direct)).with(HEALTH),
+    Get.at("/v1/health/connect/", |ask| service(ask, Route::Connect)).with(HEALTH),
+    Get.at("/v1/health/ingress/", |ask| service(ask, Route::Ingress))
+        .with(Properties::cached(Listing::Other)),
+    Get.at("/v1/health/checks/", |ask| {
         let service = ask.name("Missing service name")?;
         ask.list(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
-    }),
-    (Get, "/v1/health/node/", |ask| {
+    })
+    .with(CHECKS),
+    Get.at("/v1/health/node/", |ask| {
         let node = ask.name("Missing node name")?;
         ask.list(Query::OfNode { node, selection: ask.selection(Rows::Checks)? })
-    }),
-    (Get, "/v1/health/state/", |ask| {
+    })
+    .with(CHECKS),
+    Get.at("/v1/health/state/", |ask| {
         let state = ask.name("Missing check state")?;
         ask.list(Query::InState { state, selection: ask.selection(Rows::Checks)? })
-    }),
+    })
+    .with_each(|state| if state == "any" { CHECKS } else { IN_STATE }),
 ];
+
+const HEALTH: Properties = Properties::cached(Listing::Health);
+const CHECKS: Properties = Properties::cached(Listing::Checks);
+const IN_STATE: Properties = Properties::cached(Listing::ChecksInState);
 
 /// A query to the checks.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -21,10 +21,10 @@ use crate::wire::http::Method::{Get, Put};
 use crate::wire::json::{Base64, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/history/versions/", versions),
-    (Get, "/v1/history/kv/", as_of),
-    (Get, "/v1/history/diff/", diff),
-    (Put, "/v1/history/rollback/", rollback),
+    Get.at("/v1/history/versions/", versions),
+    Get.at("/v1/history/kv/", as_of),
+    Get.at("/v1/history/diff/", diff),
+    Put.at("/v1/history/rollback/", rollback),
 ];
 
 /// A query to the history of keys.

@@ -16,10 +16,10 @@ use crate::wire::http::Method::Get;
 use crate::wire::json::{Raw, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/internal/ui/nodes", |ask| ask.read(Query::Nodes(ask.selection(Rows::Nodes)?))),
-    (Get, "/v1/internal/ui/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
+    Get.at("/v1/internal/ui/nodes", |ask| ask.read(Query::Nodes(ask.selection(Rows::Nodes)?))),
+    Get.at("/v1/internal/ui/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
     super::ui::SIGN_ON_METHODS,
-    (Get, "/v1/internal/ui/services", |ask| {
+    Get.at("/v1/internal/ui/services", |ask| {
         ask.read(Query::Services(ask.selection(Rows::HealthInstances)?))
     }),
 ];

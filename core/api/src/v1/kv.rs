@@ -11,22 +11,31 @@ use tribune_state::kv::{self, Command, Entry};
 use tribune_state::{Snapshot, Topic};
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Body, Cost, Endpoint, Kind, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
 use crate::v1::session;
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method};
 use crate::wire::json::{Base64, Json, Text, object};
-use crate::wire::parameter::{signed_duration, waits_for_lock};
+use crate::wire::parameter::signed_duration;
 
+pub(crate) use lock::waits_for_lock;
 pub use lock::{LockWait, lock_parameters, lock_response, queues_by_wait};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Method::Get, "/v1/kv/", get),
-    (Method::Put, "/v1/kv/", put),
-    (Method::Delete, "/v1/kv/", delete),
+    Method::Get.at("/v1/kv/", get),
+    Method::Put.at("/v1/kv/", put),
+    Method::Delete.at("/v1/kv/", delete),
 ];
+
+/// The properties of the endpoints above.
+pub(crate) const DEFAULT: Properties = Properties {
+    kind: Kind::Key,
+    cost: Cost::Key,
+    body: Body::Value,
+    ..Properties::cached(Listing::Keys)
+};
 
 /// A query to the keys. Keys may be any bytes.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -242,13 +242,9 @@ impl Server<'_> {
     }
 }
 
-/// Whether a request is a login, also if its path has escapes.
-pub fn is_login(request: &crate::wire::http::Request<'_>) -> bool {
-    matches!(
-        &*crate::wire::parameter::decode(request.path),
-        PATH | oidc::CALLBACK | crate::v1::ui::SIGN_ON
-    )
-}
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::is_login;
 
 pub(crate) const PATH: &str = "/v1/acl/login";
 

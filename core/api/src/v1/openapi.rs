@@ -15,7 +15,7 @@ use crate::v1::flags;
 use crate::wire::http::Method::Get;
 use crate::wire::json::{Json, Raw};
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/openapi", |ask| {
+pub(crate) const ENDPOINTS: &[Endpoint] = &[Get.at("/v1/openapi", |ask| {
     static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
     Ok(Plan::Answer(Json::of(&Raw(&*TEXT)).response(ask.pretty())))
 })];
@@ -61,7 +61,7 @@ fn operation(path: &str, id: &str, lines: &[&str]) -> Value {
     if !parameters.is_empty() {
         errors.extend(["301", "404"]);
     }
-    if endpoint::needs_acl(path) {
+    if endpoint::Route::of(Get, path).needs_acl {
         errors.push("401");
     }
     for line in &lines[1..] {

@@ -16,7 +16,7 @@ use tribune_base::time::{Duration, WallTime};
 pub(crate) use self::render::role;
 pub use self::settings::Query;
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Kind, Priority, Properties};
 use crate::plan::Plan;
 use crate::v1::agent::{AgentCall, at_agent};
 use crate::v1::keyring::{self, KeyringOperation};
@@ -26,36 +26,41 @@ use crate::wire::error::Error;
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/operator/raft/configuration", |ask| {
+    Get.at("/v1/operator/raft/configuration", |ask| {
         call(ask, OperatorCall::RaftConfiguration { stale: ask.has("stale") })
     }),
-    (Delete, "/v1/operator/raft/peer", |ask| call(ask, OperatorCall::RemovePeer(peer(ask)?))),
-    (Put, "/v1/operator/raft/transfer-leader", transfer_leader),
-    (Post, "/v1/operator/raft/transfer-leader", transfer_leader),
-    (Get, "/v1/operator/autopilot/configuration", |ask| ask.read(Query::Autopilot)),
-    (Put, "/v1/operator/autopilot/configuration", settings::set),
-    (Get, "/v1/operator/autopilot/health", |ask| call(ask, OperatorCall::AutopilotHealth)),
-    (Get, "/v1/operator/autopilot/state", |ask| call(ask, OperatorCall::AutopilotState)),
-    (Get, "/v1/operator/diagnose", |ask| {
+    Delete.at("/v1/operator/raft/peer", |ask| call(ask, OperatorCall::RemovePeer(peer(ask)?))),
+    Put.at("/v1/operator/raft/transfer-leader", transfer_leader).with(TRANSFER),
+    Post.at("/v1/operator/raft/transfer-leader", transfer_leader).with(TRANSFER),
+    Get.at("/v1/operator/autopilot/configuration", |ask| ask.read(Query::Autopilot)),
+    Put.at("/v1/operator/autopilot/configuration", settings::set),
+    Get.at("/v1/operator/autopilot/health", |ask| call(ask, OperatorCall::AutopilotHealth)),
+    Get.at("/v1/operator/autopilot/state", |ask| call(ask, OperatorCall::AutopilotState)),
+    Get.at("/v1/operator/diagnose", |ask| {
         let here = at_agent(ask, Plan::Agent(AgentCall::Diagnose { pretty: ask.pretty() }));
         Ok(ask.other_datacenter("").unwrap_or(here))
     }),
-    (Get, "/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
-    (Put, "/v1/operator/replication/resume", |ask| {
+    Get.at("/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
+    Put.at("/v1/operator/replication/resume", |ask| {
         ask.commit(tribune_state::source::Command::Forget)
     }),
-    (Get, "/v1/operator/usage", usage::read),
-    (Get, "/v1/operator/keyring", keyring::list),
-    (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),
-    (Put, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Use)),
-    (Delete, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Remove)),
-    (Get, "/v1/operator/join-tokens", |ask| ask.read(Query::JoinTokens)),
-    (Put, "/v1/operator/join-token/", trust::invite),
-    (Delete, "/v1/operator/join-token/", trust::revoke),
-    (Put, "/v1/operator/evict/", trust::evict),
-    (Get, "/v1/operator/cluster-key", |ask| ask.read(Query::ClusterKey)),
-    (Put, "/v1/operator/cluster-key/rotate", trust::rotate),
+    Get.at("/v1/operator/usage", usage::read),
+    Get.at("/v1/operator/keyring", keyring::list),
+    Post.at("/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),
+    Put.at("/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Use)),
+    Delete.at("/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Remove)),
+    Get.at("/v1/operator/join-tokens", |ask| ask.read(Query::JoinTokens)),
+    Put.at("/v1/operator/join-token/", trust::invite),
+    Delete.at("/v1/operator/join-token/", trust::revoke),
+    Put.at("/v1/operator/evict/", trust::evict),
+    Get.at("/v1/operator/cluster-key", |ask| ask.read(Query::ClusterKey)),
+    Put.at("/v1/operator/cluster-key/rotate", trust::rotate),
 ];
+
+/// The properties of the endpoints above that name none.
+pub(crate) const DEFAULT: Properties =
+    Properties { priority: Priority::Essential, ..Properties::DEFAULT };
+const TRANSFER: Properties = Properties { kind: Kind::LeaderTransfer, ..DEFAULT };
 
 /// A request about the servers, or one that only the leader can answer.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -10,7 +10,7 @@ use crate::wire::error::Error;
 use crate::wire::http::Method::Get;
 use crate::wire::json::{Json, Raw};
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/peerings", |ask| ask.read(Query))];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[Get.at("/v1/peerings", |ask| ask.read(Query))];
 
 /// The query for all peerings. It blocks like others, because clients repeat it without a pause.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

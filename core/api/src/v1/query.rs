@@ -24,7 +24,7 @@ pub(crate) use self::execute::Resolved;
 pub use self::failover::Failover;
 pub use self::rows::{RemoteQuery, Rows};
 use crate::ask::{Ask, parse_bool};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{self, Consistency, Context, Plan, Read, WriteAnswer};
 use crate::v1::acl::HIDDEN;
@@ -36,11 +36,14 @@ pub use crate::wire::http::QuerySource;
 use crate::wire::http::Response;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/query", |ask| ask.read(Query::All)),
-    (Post, "/v1/query", create),
-    (Get, "/v1/query/", get),
-    (Put, "/v1/query/", update),
-    (Delete, "/v1/query/", delete),
+    Get.at("/v1/query", |ask| ask.read(Query::All)),
+    Post.at("/v1/query", create),
+    Get.at("/v1/query/", get).with_each(|rest| match split_verb(rest) {
+        Some((_, "execute")) => Properties::cached(Listing::Execution),
+        _ => Properties::DEFAULT,
+    }),
+    Put.at("/v1/query/", update),
+    Delete.at("/v1/query/", delete),
 ];
 
 /// A query about prepared queries.
@@ -189,7 +192,7 @@ fn commit(ask: &Ask<'_>, command: Command, answer: WriteAnswer) -> Result<Plan, 
 
 /// Splits `NAME/execute` and `NAME/explain`. The name may be empty, because a template can match
 /// that.
-fn split_verb(text: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_verb(text: &str) -> Option<(&str, &str)> {
     let (name, verb) = text.rsplit_once('/').unwrap_or(("", text));
     matches!(verb, "execute" | "explain").then_some((name, verb))
 }

@@ -13,7 +13,7 @@ use tribune_state::session::{self, Command};
 use tribune_state::{Session, Topic, catalog};
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Kind, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Consistency, Plan, WriteAnswer};
 use crate::v1::operator::{self, OperatorCall};
@@ -24,12 +24,13 @@ use crate::wire::http::{ReadMeta, Response};
 use crate::wire::json::{Json, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Put, "/v1/session/create", create),
-    (Put, "/v1/session/destroy/", |ask| ask.commit(Command::Destroy(id(ask)?))),
-    (Put, "/v1/session/renew/", |ask| operator::call(ask, OperatorCall::RenewSession(id(ask)?))),
-    (Get, "/v1/session/info/", info),
-    (Get, "/v1/session/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
-    (Get, "/v1/session/list", |ask| ask.read(Query::All)),
+    Put.at("/v1/session/create", create),
+    Put.at("/v1/session/destroy/", |ask| ask.commit(Command::Destroy(id(ask)?))),
+    Put.at("/v1/session/renew/", |ask| operator::call(ask, OperatorCall::RenewSession(id(ask)?)))
+        .with(Properties { kind: Kind::SessionRenewal, ..Properties::DEFAULT }),
+    Get.at("/v1/session/info/", info),
+    Get.at("/v1/session/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
+    Get.at("/v1/session/list", |ask| ask.read(Query::All)),
 ];
 
 /// A query to the sessions.

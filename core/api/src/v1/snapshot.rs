@@ -19,7 +19,7 @@ use tribune_state::restore::{Command, Part};
 
 pub use self::upload::{Upload, UploadAction};
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Body, Endpoint, Kind, Properties};
 use crate::plan::{Plan, Read, WriteAnswer};
 use crate::v1::agent::at_agent;
 use crate::v1::kv;
@@ -30,7 +30,11 @@ use crate::wire::http::Method;
 pub const PATH: &str = "/v1/snapshot";
 
 pub(crate) const ENDPOINTS: &[Endpoint] =
-    &[(Method::Get, PATH, save), (Method::Put, PATH, restore)];
+    &[Method::Get.at(PATH, save), Method::Put.at(PATH, restore)];
+
+/// The properties of the endpoints above.
+pub(crate) const DEFAULT: Properties =
+    Properties { kind: Kind::Backup, body: Body::Archive, ..Properties::DEFAULT };
 
 /// A step of the download of a backup.
 #[derive(Clone, Debug)]

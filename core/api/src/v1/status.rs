@@ -1,7 +1,7 @@
 //! `/v1/status/*`: the servers that this agent knows.
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Priority, Properties};
 use crate::plan::Plan;
 use crate::wire::error::Error;
 use crate::wire::http::Method::Get;
@@ -9,9 +9,13 @@ use crate::wire::http::Response;
 use crate::wire::json::Json;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/status/leader", |ask| status(ask, StatusCall::Leader { pretty: ask.pretty() })),
-    (Get, "/v1/status/peers", |ask| status(ask, StatusCall::Peers { pretty: ask.pretty() })),
+    Get.at("/v1/status/leader", |ask| status(ask, StatusCall::Leader { pretty: ask.pretty() })),
+    Get.at("/v1/status/peers", |ask| status(ask, StatusCall::Peers { pretty: ask.pretty() })),
 ];
+
+/// The properties of the endpoints above.
+pub(crate) const DEFAULT: Properties =
+    Properties { priority: Priority::Essential, ..Properties::DEFAULT };
 
 /// A question about servers that an agent answers without the replicated state. `pretty`: the
 /// client wants indented JSON.

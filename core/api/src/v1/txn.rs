@@ -13,7 +13,7 @@ use tribune_state::txn::{Command, Read, Row};
 use tribune_state::{self as state, Entry, Outcome, Reason, Reply, Snapshot, Topic, kv};
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Cost, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
 use crate::v1::kv::needs_list;
@@ -21,7 +21,9 @@ use crate::wire::error::Error;
 use crate::wire::http::{Method, Response};
 use crate::wire::json::{Json, List, Object, Render, fields, object};
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[(Method::Put, "/v1/txn", transact)];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[Method::Put
+    .at("/v1/txn", transact)
+    .with(Properties { cost: Cost::Transaction, ..Properties::DEFAULT })];
 
 /// A transaction that only reads.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -318,6 +318,43 @@ pub enum Error {
     NotReady,
 }
 
+/// What became of a request. Agents pass errors to each other as responses, so this is all that the receiver learns.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Outcome {
+    /// The response has the answer.
+    Answered,
+    /// The token or the client lacks a permission.
+    Denied,
+    /// The row does not exist.
+    NotFound,
+    /// The agent works, but does not answer this request now.
+    Declined,
+    /// The request has failed, usually because no server could answer it.
+    Failed,
+    /// Anything else, such as a redirect or an invalid request.
+    Other,
+}
+
+impl Outcome {
+    const fn of(status: u16) -> Self {
+        match status {
+            200 => Self::Answered,
+            403 => Self::Denied,
+            404 => Self::NotFound,
+            500 => Self::Failed,
+            429 | 501.. => Self::Declined,
+            _ => Self::Other,
+        }
+    }
+}
+
+impl Response {
+    /// What became of the request.
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::of(self.status)
+    }
+}
+
 /// The text by which clients recognise [`Error::UnknownMember`], because its status says nothing.
 pub(crate) const UNKNOWN_MEMBER: &str = "agent: No node found with name";
 
@@ -335,6 +372,11 @@ impl Error {
     /// An unknown server. `kind` says whether `name` is an `id` or an `address`.
     pub(crate) fn unknown_peer(kind: &'static str, name: &str) -> Self {
         Self::UnknownPeer { kind, name: name.to_owned() }
+    }
+
+    /// What the error means for another agent.
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::of(self.status())
     }
 
     /// The HTTP status.

@@ -11,8 +11,6 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
-use super::parameter::waits_for_lock;
-
 /// The client of a request.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(map)]
@@ -246,18 +244,6 @@ impl<'a> Request<'a> {
         Self { method, path, query, token, body, remote, forwarded_for, wants_text: false, agent }
     }
 
-    /// Whether the request is for the evaluation of feature flags.
-    #[inline]
-    pub fn is_for_flags(&self) -> bool {
-        self.method == Method::Post && FLAG_PATHS.iter().any(|it| self.path.starts_with(it))
-    }
-
-    /// Whether the request may change something. The evaluation of flags is a read, although its method is `POST`.
-    #[inline]
-    pub fn changes(&self) -> bool {
-        self.method.changes() && !self.is_for_flags()
-    }
-
     /// The request in the form in which agents forward it. `node` is the node of this agent.
     pub fn to_owned(&self, node: &str) -> OwnedRequest {
         OwnedRequest {
@@ -276,13 +262,6 @@ impl<'a> Request<'a> {
 }
 
 impl OwnedRequest {
-    /// Whether the request may make a change that must not be made twice.
-    pub fn changes(&self) -> bool {
-        self.as_request().changes()
-            && !self.path.starts_with("/v1/session/renew/")
-            && !waits_for_lock(&self.as_request())
-    }
-
     /// The request for the next piece of a body: [`Response::next`] contains its `parameters`.
     #[must_use]
     pub fn for_next(&self, parameters: &str) -> Self {
@@ -375,9 +354,6 @@ impl Response {
         self
     }
 }
-
-/// The beginnings of the paths that evaluate feature flags.
-const FLAG_PATHS: [&str; 2] = ["/ofrep/v1/evaluate/", "/v1/flags/"];
 
 /// The header that tells a client where the next page begins.
 pub(crate) const NEXT_AFTER: &str = "X-Next-After";

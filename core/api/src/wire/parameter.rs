@@ -6,8 +6,6 @@ use percent_encoding::percent_decode_str;
 use tribune_base::duration;
 use tribune_base::time::Duration;
 
-use super::http::{Method, Request};
-
 /// Decodes the parameters. Invalid escapes stand for themselves.
 #[inline]
 pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
@@ -40,21 +38,4 @@ pub(crate) fn signed_duration(text: &str) -> Option<Option<Duration>> {
         Some(rest) => duration::parse(rest).ok().map(|_| None),
         None => duration::parse(text).ok().map(|it| Some(it).filter(|it| !it.is_zero())),
     }
-}
-
-/// Whether a request waits for a lock. Agents forward and repeat it like a blocking query.
-pub(crate) fn waits_for_lock(request: &Request<'_>) -> bool {
-    lock_durations(request).and_then(|[_, wait]| signed_duration(&wait?)?).is_some()
-}
-
-/// The parameters `queue` and `wait`, if the request is for a lock.
-pub(crate) fn lock_durations<'a>(request: &Request<'a>) -> Option<[Option<Cow<'a, str>>; 2]> {
-    if request.query.is_empty()
-        || request.method != Method::Put
-        || !request.path.starts_with("/v1/kv/")
-    {
-        return None;
-    }
-    let param = |name| pairs(request.query).find(|it| decode(it.0) == name).map(|it| decode(it.1));
-    param("acquire").map(|_| ["queue", "wait"].map(param))
 }

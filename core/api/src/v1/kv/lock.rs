@@ -2,17 +2,20 @@
 //!
 //! Between agents, the duration is always in `wait`, which all releases understand.
 
+use std::borrow::Cow;
+
 use tribune_acl::Caller;
 use tribune_base::id::Index;
 use tribune_state::kv::LockRequest;
 use tribune_state::txn::Row;
 use tribune_state::{Outcome, Reply};
 
+use crate::endpoint::Kind;
 use crate::plan::Context;
 use crate::wire::error::Error;
-use crate::wire::http::{FENCING_TOKEN, Request, Response};
+use crate::wire::http::{FENCING_TOKEN, Method, Request, Response};
 use crate::wire::json::Json;
-use crate::wire::parameter::{decode, lock_durations, waits_for_lock};
+use crate::wire::parameter::{decode, pairs, signed_duration};
 
 /// A client that waits for a lock.
 #[derive(Clone, Debug)]
@@ -78,6 +81,20 @@ pub fn queues_by_wait(request: &Request<'_>) -> bool {
     waits_for_lock(request) && lock_durations(request).is_some_and(|[queue, _]| queue.is_none())
 }
 
+/// Whether a request waits for a lock. Agents forward and repeat it like a blocking query.
+pub(crate) fn waits_for_lock(request: &Request<'_>) -> bool {
+    lock_durations(request).and_then(|[_, wait]| signed_duration(&wait?)?).is_some()
+}
+
+/// The parameters `queue` and `wait`, if the request is for a lock.
+fn lock_durations<'a>(request: &Request<'a>) -> Option<[Option<Cow<'a, str>>; 2]> {
+    let param = |name| pairs(request.query).find(|it| decode(it.0) == name).map(|it| decode(it.1));
+    let is_for_lock = request.method == Method::Put
+        && param("acquire").is_some()
+        && request.route().kind == Kind::Key;
+    is_for_lock.then(|| ["queue", "wait"].map(param))
+}
+
 #[test]
 fn queue_replaces_wait_and_the_setting_removes_a_wait_without_it() {
     let cases = [
@@ -98,8 +115,7 @@ fn queue_replaces_wait_and_the_setting_removes_a_wait_without_it() {
         ("release=s&queue=5s&wait=1m", None, None),
     ];
     for (query, by_default, if_ignored) in cases {
-        let request =
-            Request::new(crate::http::Method::Put, "/v1/kv/a", query, bytes::Bytes::new());
+        let request = Request::new(Method::Put, "/v1/kv/a", query, bytes::Bytes::new());
         for (acquire_ignores_wait, want) in [(false, by_default), (true, if_ignored)] {
             let context = Context { acquire_ignores_wait, ..Context::new("dc1", "n1") };
             assert_eq!(lock_parameters(&request, &context).as_deref(), want, "{query}");

@@ -191,9 +191,9 @@ impl UncheckedQuery {
         }
         check_ttl(&query.dns_ttl)?;
         limits.check_names([&query.name])?;
-        template::check(&query).map_err(|why| match why.status() {
-            400 => Error::bad(format!("failed compiling template: {why}")),
-            _ => why,
+        template::check(&query).map_err(|error| {
+            let Error::BadRequest(why) = error else { return error };
+            Error::bad(format!("failed compiling template: {why}"))
         })?;
         Ok(PreparedQuery { session: read_session(&self.session)?, ..query })
     }

@@ -8,14 +8,14 @@ use super::Path;
 use super::form::Fields;
 use super::session::{return_url, reword};
 use crate::plan::Context;
-use crate::wire::error::Error;
+use crate::wire::error::{Error, Outcome};
 use crate::wire::http::{Content, Method, Request, Response};
 
 /// The parameters with which to repeat a request for a page that failed. Then any server answers, so that
 /// pages also work without a leader. `None`: do not repeat the request.
 pub fn without_leader(request: &Request<'_>, response: &Response) -> Option<String> {
-    let is_page = request.method == Method::Get && request.path.starts_with("/ui/");
-    if !is_page || response.status != 500 {
+    let is_page = request.method == Method::Get && request.route().is_web_interface();
+    if !is_page || response.outcome() != Outcome::Failed {
         return None;
     }
     let mut params: Vec<_> = request.query.split('&').filter(|it| !it.is_empty()).collect();
@@ -40,8 +40,9 @@ pub fn without_datacenter(
     context: &Context,
     response: &Response,
 ) -> Option<(String, String)> {
-    let path = Path::parse(request.path)
-        .filter(|it| response.status == 500 && it.datacenter != context.datacenter)?;
+    let path = Path::parse(request.path).filter(|it| {
+        response.outcome() == Outcome::Failed && it.datacenter != context.datacenter
+    })?;
     // Links are relative, so both paths need the same depth.
     let rest = "/-".repeat(path.depth - 1);
     let own = format!("/ui/{}/datacenters{rest}", segment(&context.datacenter));

@@ -52,9 +52,8 @@ pub use self::form::Form;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
 use self::question::Subject;
-pub(crate) use self::session::SIGN_OUT;
 pub use self::session::Session;
-pub(crate) use self::sign_on::SIGN_ON;
+use self::sign_on::SIGN_ON;
 pub use self::sign_on::SignOn;
 pub use self::submission::{Submission, Task};
 use crate::ask::Ask;
@@ -66,10 +65,13 @@ use crate::wire::error::Error;
 use crate::wire::http::Method::{Get, Post};
 use crate::wire::http::{Content, Response};
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/ui/", get), (Post, "/ui/", form::post)];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Get.at("/ui/", get).with_each(session::properties),
+    Post.at("/ui/", form::post).with_each(session::properties),
+];
 
 pub(crate) const SIGN_ON_METHODS: Endpoint =
-    (Get, sign_on::METHODS, |ask| read(ask, 0, Page::SignOnMethods));
+    Get.at(sign_on::METHODS, |ask| read(ask, 0, Page::SignOnMethods));
 
 /// A query for a page.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

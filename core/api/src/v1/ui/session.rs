@@ -9,6 +9,7 @@ use tribune_ui::{Links, form_encoded, segment};
 use super::form::Fields;
 use super::sign_on::{RETURN, SIGN_ON};
 use super::{Path, html, see_other};
+use crate::endpoint::{Body, Kind, Properties};
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method, Request, Response};
 
@@ -148,6 +149,19 @@ impl<'a> Session<'a> {
     }
 }
 
+/// The properties of the path `/ui/REST`.
+pub(super) fn properties(rest: &str) -> Properties {
+    let is = |path: &str| path.strip_prefix("/ui/") == Some(rest);
+    let kind = if is(SIGN_OUT) {
+        Kind::SignOut
+    } else if is(SIGN_IN) || is(SIGN_ON) || is(RETURN) {
+        Kind::SignIn
+    } else {
+        Kind::Page
+    };
+    Properties { kind, body: Body::Form, is_login: is(SIGN_ON), ..Properties::DEFAULT }
+}
+
 /// Cookies ignore ports, so agents of two datacenters on one host need different names.
 fn cookie_name(prefix: &str, datacenter: &str) -> String {
     format!("{prefix}-{}", segment(datacenter))
@@ -183,7 +197,7 @@ pub(super) fn reword(error: &str) -> &str {
 }
 
 const SIGN_IN: &str = "/ui/sign-in";
-pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
+pub(super) const SIGN_OUT: &str = "/ui/sign-out";
 
 pub(super) const TOKEN_COOKIE: &str = "tribune";
 pub(super) const PENDING_COOKIE: &str = "tribune.oidc";

@@ -217,7 +217,7 @@ fn redirect_uri(referrer: &str) -> Option<String> {
     Session::handles(&format!("/ui/{page}")).then(|| format!("{root}/oidc/callback"))
 }
 
-pub(crate) const SIGN_ON: &str = "/ui/sign-on";
+pub(super) const SIGN_ON: &str = "/ui/sign-on";
 pub(super) const RETURN: &str = "/ui/oidc/callback";
 pub(super) const METHODS: &str = "/v1/internal/ui/oidc-auth-methods";
 

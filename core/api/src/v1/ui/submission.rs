@@ -54,7 +54,9 @@ impl Submission {
     /// The work for a request. `None`: it is no such form, and [`plan`](crate::plan::plan) handles it.
     pub fn parse(request: &Request<'_>, context: &Context) -> Option<Result<Self, Error>> {
         let path = Path::parse(request.path).filter(|_| request.method == Method::Post)?;
-        if let Err(exceeded) = limits::check_request(request, &context.limits) {
+        if let Err(exceeded) =
+            limits::check_request(request, crate::endpoint::Body::Form, &context.limits)
+        {
             return Some(Err(exceeded.into()));
         }
         let body = String::from_utf8_lossy(&request.body);

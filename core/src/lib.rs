@@ -28,10 +28,10 @@
 //!
 //! # How requests travel
 //!
-//! The task of a connection takes the first [`step`](Arrival::step) of a request. It answers most reads
-//! itself, from the view that the agent publishes after each step. Everything else is a [`Call`] to the
+//! Each request has an [`Exchange`](request::Exchange), which the task of its connection drives. It answers most reads
+//! from the view that the agent publishes after each step. Everything else is a [`Call`] to the
 //! agent's thread: a write is proposed, made durable together with all others that wait, applied, and
-//! replied to; a blocking query becomes an entry in a map with a deadline. The task makes the response of
+//! replied to; a blocking query becomes an entry in a map with a deadline. The exchange makes the response of
 //! the agent's [`Reply`].
 //!
 //! A follower sends writes to the leader, all queued ones in one message, and answers reads
@@ -53,6 +53,8 @@ pub mod admission;
 mod agent;
 mod call;
 mod client;
+#[doc(hidden)]
+pub mod compat;
 pub mod config;
 mod cx;
 mod deadlines;

@@ -4,7 +4,7 @@
 
 mod pieces;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tribune_acl::{Caller, Visibility};
 use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, Response};
@@ -65,13 +65,25 @@ pub type Question<'a> = (&'a Query, &'a Visibility, bool);
 /// Evaluates queries. An implementation may keep answers until the state changes.
 pub trait Answers {
     /// Evaluates a query on the state of a view.
-    fn evaluate(&self, view: &View, (query, visibility, pretty): Question<'_>) -> Evaluation {
+    fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
+        let evaluation = self.evaluate_within(view, question, usize::MAX);
+        evaluation.unwrap_or_else(|| question.0.refusal(&view.snapshot))
+    }
+
+    /// The same within a length, see [`Query::evaluate_within`].
+    fn evaluate_within(
+        &self,
+        view: &View,
+        question: Question<'_>,
+        len_max: usize,
+    ) -> Option<Evaluation> {
+        let (query, visibility, pretty) = question;
         let rows = view.snapshot.reader(visibility);
-        query.evaluate(rows, &view.coordinates, &view.context, pretty)
+        query.evaluate_within(rows, &view.coordinates, &view.context, pretty, len_max)
     }
 
     /// Calls `evaluate` with the length for which there is room, see [`Query::evaluate_within`]. After `None`, the
-    /// shell waits for more room, and repeats the step.
+    /// request waits for more room, and is evaluated again.
     fn evaluate_with(
         &self,
         _pretty: bool,
@@ -86,6 +98,11 @@ pub trait Answers {
     /// Returns a hash of the answer.
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
         digest(&self.evaluate(view, question))
+    }
+
+    /// The same within a length.
+    fn digest_within(&self, view: &View, question: Question<'_>, len_max: usize) -> Option<u64> {
+        Some(digest(&self.evaluate_within(view, question, len_max)?))
     }
 }
 
@@ -150,6 +167,13 @@ pub(crate) fn answer(
 /// cryptographic hash is not needed.
 pub fn digest(Evaluation { status, body, rest, .. }: &Evaluation) -> u64 {
     fnv1a_from(FNV1A_START ^ u64::from(*status) ^ u64::from(rest.is_some()) << 16, body)
+}
+
+impl Answer {
+    /// The part of the body that is rendered already. A caller may replace it by equal bytes.
+    pub fn first_piece_mut(&mut self) -> &mut Bytes {
+        self.pieces.as_mut().map_or(&mut self.response.body, Pieces::current_mut)
+    }
 }
 
 impl From<Response> for Answer {

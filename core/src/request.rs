@@ -1,25 +1,29 @@
 //! The request path: what an agent does with the request of a client.
 //!
-//! ```text
-//!   request ──> [ step ] ─┬─> Done: the answer, made from the view
-//!                         └─> Submit: a Call ──> [ Agent ] ──> Reply ──> the answer
-//! ```
+//! An [`Exchange`] carries a request to its response, with its memory, its restarts and its fallback. Clients, the
+//! requests that other agents forward, and the simulators all drive it. A DNS question has a smaller [one](dns::Exchange).
 //!
-//! HTTP, DNS, the requests that other agents forward, and the simulators all use these functions. They are
-//! pure: equal arguments give the same step.
+//! Each evaluation of a request is one pure [step](Arrival::step):
+//!
+//! ```text
+//!   request ──> [ authorize ] ──> [ plan ] ──> [ dispatch ] ─┬─> Done: the answer, made from the view
+//!                                                            └─> Submit: a Call for the Agent
+//! ```
 
 mod access;
 pub mod dns;
+mod exchange;
 mod local_read;
 
 use tribune_acl::Caller;
 use tribune_api::acl::AgentToken;
+use tribune_api::endpoint::Route;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
 use tribune_api::kv;
 use tribune_api::login::Login;
-use tribune_api::plan::{self, Consistency, Context, Plan, PoolCall, Read};
+use tribune_api::plan::{Consistency, Context, Plan, PoolCall, Read};
 use tribune_api::query::RemoteQuery;
 use tribune_api::replication::SourceCluster;
 use tribune_api::snapshot::Download;
@@ -29,13 +33,14 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 
 pub use self::access::Attempt;
+pub use self::exchange::{Action, Environment, Exchange, Incoming, Requester, Task};
 use crate::call::Call;
 use crate::pool_kind::PoolKind;
 use crate::render::{self, Answer, Answers};
 use crate::rpc::{self, Forward, Recipient};
 use crate::view::View;
 
-/// What the shell does next with a request.
+/// The result of evaluating a request once.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // A step exists only for a moment.
 pub enum Step {
@@ -128,14 +133,14 @@ impl<A: Answers> Arrival<'_, A> {
         let settings = &self.view.context.acl;
         if !settings.is_on() {
             let caller = Caller { address: request.remote, ..Caller::UNRESTRICTED };
-            let mut plan = self.plan(request, &caller);
+            let mut plan = self.plan(request, &attempt.route_of(request), &caller);
             if !self.view.is_server
                 && let Plan::Read(read) = &mut plan
                 && let Some(step) = self.read_locally(request, read, attempt)
             {
                 return step;
             }
-            return self.route(request, plan, caller, new_id);
+            return self.dispatch(request, plan, caller, new_id);
         }
         if request.token.is_none()
             && self.from.is_none()
@@ -162,7 +167,7 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     /// Decides which agent and which of its threads executes a plan.
-    fn route(
+    fn dispatch(
         &self,
         request: &Request<'_>,
         plan: Plan,
@@ -235,14 +240,14 @@ impl<A: Answers> Arrival<'_, A> {
         }
     }
 
-    fn plan(&self, request: &Request<'_>, caller: &Caller) -> Plan {
+    fn plan(&self, request: &Request<'_>, route: &Route, caller: &Caller) -> Plan {
         let (from, context) = (self.from, &*self.view.context);
-        let plan = plan::plan(request, caller, context);
+        let plan = route.plan(request, caller, context);
         if bug!(D01)
             && let (Plan::Remote(there), Some(Recipient::AnyServer)) = (&plan, from)
         {
             let datacenter = there.datacenter.clone();
-            return plan::plan(request, caller, &Context { datacenter, ..context.clone() });
+            return route.plan(request, caller, &Context { datacenter, ..context.clone() });
         }
         plan
     }

@@ -5,20 +5,21 @@
 
 use std::cell::Cell;
 
-use tribune_api::http::{Content, Request, Response};
+use tribune_api::endpoint::{Cost, Kind, Route};
 use tribune_api::memory::{self, CONNECTION_LEN, FIRST_PIECE_LEN, Rank};
-use tribune_api::snapshot;
+use tribune_api::plan::Evaluation;
 use tribune_base::bug;
 use tribune_base::time::Instant;
 
 use super::{Claim, QUEUE_TIMEOUT};
-use crate::{Call, Step, View};
+use crate::{Answers, Call, Question, Step, View};
 
 /// How long the answer to one request may be, and what the request has to wait for.
 #[derive(Debug)]
 pub struct Allowance {
     budget_max: usize,
     len_max: usize,
+    /// What the last evaluation has lacked.
     shortfall: Cell<Option<Shortfall>>,
     /// `None` until the request has waited.
     deadline: Option<Instant>,
@@ -77,32 +78,33 @@ impl Allowance {
         Some((Claim::answer(Rank::Large, memory::cost_of_building(self.len_max, pretty)), deadline))
     }
 
-    /// The request is about to execute a step. It gives up the reservation for a long evaluation, because it may wait for a
-    /// change now. A write claims its memory first, because it cannot be refused after the commit.
-    pub fn before_step(&mut self, step: &Step, request: &Request<'_>, view: &View) {
-        if memory::uncounted_len_max(self.budget_max) < self.len_max {
+    /// Evaluates queries with `answers`, as far as they fit.
+    pub fn limit<'a>(&'a self, answers: &'a dyn Answers) -> impl Answers {
+        Limited { allowance: self, answers }
+    }
+
+    /// The request is about to execute a step. Returns whether it gives up the reservation for a long evaluation, because
+    /// it may wait for a change now. A write claims its memory first, because it cannot be refused after the commit.
+    pub(crate) fn on_step(&mut self, step: &Step, route: &Route, view: &View) -> bool {
+        let has_grown = memory::uncounted_len_max(self.budget_max) < self.len_max;
+        if has_grown {
             *self = Self::new(self.budget_max);
         }
-        let Step::Submit(Call::Write(write) | Call::Tracked(write, _)) = step else { return };
-        if request.path == snapshot::PATH {
+        let Step::Submit(Call::Write(write) | Call::Tracked(write, _)) = step else {
+            return has_grown;
+        };
+        if route.kind == Kind::Backup {
             self.claim(Claim::RESTORE);
-        } else if request.path == "/v1/txn" && !bug!(O04) {
+        } else if route.cost == Cost::Transaction && !bug!(O04) {
             let len = view.snapshot.answer_len(&write.entry, &view.context.limits);
             if CONNECTION_LEN < len {
-                self.claim(Claim::answer(Rank::of(request.path, len), 3 * len));
+                self.claim(Claim::answer(Rank::of_len(len), 3 * len));
             }
         }
+        has_grown
     }
 
-    /// The rank with which an answer of `len` bytes is [held](super::Budget::hold). `None`: it cannot be refused.
-    pub fn rank_of(&self, request: &Request<'_>, response: &Response, len: usize) -> Option<Rank> {
-        // A transaction that only reads has metadata. The number of backups has a limit of its own.
-        let is_read = !request.changes() || response.meta.is_some() || bug!(O04);
-        let may_repeat = is_read && response.content != Content::Archive && !self.has_waited();
-        may_repeat.then(|| Rank::of(request.path, len))
-    }
-
-    /// That answer did not fit.
+    /// The budget has no room to [hold](super::Budget::hold) an answer of `len` bytes.
     pub fn on_no_room(&self, rank: Rank, len: usize) {
         self.claim(Claim::answer(rank, memory::cost(len)));
     }
@@ -116,6 +118,43 @@ impl Allowance {
 
     fn claim(&self, claim: Claim) {
         self.shortfall.set(Some(Shortfall::Claim(claim)));
+    }
+}
+
+struct Limited<'a> {
+    allowance: &'a Allowance,
+    answers: &'a dyn Answers,
+}
+
+impl Limited<'_> {
+    fn within<T>(&self, pretty: bool, evaluate: impl FnOnce(usize) -> Option<T>) -> Option<T> {
+        let result = evaluate(self.allowance.len_max);
+        if result.is_none() {
+            self.allowance.on_too_long(pretty);
+        }
+        result
+    }
+}
+
+impl Answers for Limited<'_> {
+    fn evaluate_within(&self, view: &View, question: Question<'_>, _: usize) -> Option<Evaluation> {
+        self.within(question.2, |len_max| self.answers.evaluate_within(view, question, len_max))
+    }
+
+    fn digest_within(&self, view: &View, question: Question<'_>, _: usize) -> Option<u64> {
+        self.within(question.2, |len_max| self.answers.digest_within(view, question, len_max))
+    }
+
+    fn evaluate_with(
+        &self,
+        pretty: bool,
+        evaluate: impl FnOnce(usize) -> Option<Evaluation>,
+    ) -> Option<Evaluation> {
+        self.within(pretty, evaluate)
+    }
+
+    fn digest(&self, view: &View, question: Question<'_>) -> u64 {
+        self.digest_within(view, question, usize::MAX).unwrap_or_default()
     }
 }
 

@@ -1,7 +1,8 @@
 //! How much memory each part of a request needs.
 
+use tribune_api::endpoint::Body;
 use tribune_api::http::Request;
-use tribune_api::memory::{self, Purpose, Rank};
+use tribune_api::memory::{Purpose, Rank};
 use tribune_base::id::Index;
 
 use crate::call::Call;
@@ -39,20 +40,14 @@ impl Claim {
     }
 
     /// The claim for a body of `len` bytes, unless its connection covers that.
-    pub fn of_body(path: &str, len: usize) -> Option<Self> {
-        let cost = memory::cost_of_body(path, len)?;
-        Some(Self::new(Purpose::Bodies, Rank::of("", len), cost))
-    }
-
-    /// The same for a request that another agent has admitted and forwarded.
-    pub fn of_forwarded_body(request: &Request<'_>) -> Option<Self> {
-        Self::of_body(request.path, request.body.len()).map(|it| Self { rank: Rank::Urgent, ..it })
+    pub fn for_body(body: Body, len: usize) -> Option<Self> {
+        Some(Self::new(Purpose::Bodies, Rank::of_len(len), body.cost(len)?))
     }
 
     /// The claim for the structures that a request is parsed into, if they matter.
-    pub fn of_parsing(request: &Request<'_>) -> Option<Self> {
-        let (rank, len) = memory::cost_of_parsing(request)?;
-        let own_len = memory::cost_of_body(request.path, request.body.len()).unwrap_or(0);
+    pub(crate) fn for_parsing(body: Body, request: &Request<'_>) -> Option<Self> {
+        let (rank, len) = body.cost_of_parsing(request)?;
+        let own_len = body.cost(request.body.len()).unwrap_or(0);
         Some(Self { own_len, ..Self::new(Purpose::Bodies, rank, len) })
     }
 

@@ -8,6 +8,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tribune_api::endpoint::Route;
 use tribune_api::plan::Query;
 use tribune_base::time::Duration;
 
@@ -43,10 +44,10 @@ impl CostKey {
     }
 
     /// The family of any other path is its beginning, which tells the route.
-    pub fn of_path(path: &str, view: &View) -> Self {
-        match path.strip_prefix("/v1/query/").and_then(|it| it.strip_suffix("/execute")) {
+    pub(crate) fn of_request(route: &Route, path: &str, view: &View) -> Self {
+        match route.executed_query(path) {
             Some(name) => Self::of_prepared_query(name, view),
-            None => Self::of(path.as_bytes(), path.get(.."/v1/health/node/".len()).unwrap_or(path)),
+            None => Self::of(path.as_bytes(), path.get(..FAMILY_LEN).unwrap_or(path)),
         }
     }
 
@@ -130,6 +131,9 @@ impl Scores {
 
 /// A read that computes for this long is slow.
 pub const SLOW_READ: Duration = Duration::from_millis(1);
+
+/// So many bytes of a path tell its endpoint, or the first letters of a prefix of keys.
+const FAMILY_LEN: usize = 16;
 
 /// What a slow read adds to the score of its name. A fast one subtracts one.
 const SLOW_SCORE: u64 = 4;

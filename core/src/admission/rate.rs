@@ -8,11 +8,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use tribune_api::acl::internal;
 use tribune_api::admission::Sender;
-use tribune_api::error::Error;
+use tribune_api::endpoint::{Kind, Priority};
+use tribune_api::error::{Error, Outcome};
 use tribune_api::http::{Request, Response};
-use tribune_api::login::is_login;
 use tribune_base::id::ServerId;
 use tribune_base::time::Instant;
 
@@ -134,16 +133,17 @@ impl RateCounters {
         origin: Origin<'_>,
         tolerate: impl Fn(&Error),
     ) -> Result<(), Error> {
+        let route = request.route();
         let address = match origin {
             Origin::Counted => return Ok(()),
             Origin::Client(..) => origin.network().map(Key::Network),
             // Otherwise a client could use up a limit to keep agents from learning that its token is revoked.
-            _ if [internal::RULES, internal::CHANGES].contains(&request.path) => return Ok(()),
+            _ if matches!(route.kind, Kind::TokenRules | Kind::TokenChanges) => return Ok(()),
             Origin::ClientAgent(id) => Some(Key::Agent(id.0)),
             Origin::OtherDatacenter => None,
         };
-        let is_write = request.changes();
-        let is_at_server = view.is_server && !EXEMPT.iter().any(|it| request.path.starts_with(it));
+        let is_write = route.changes(request.method);
+        let is_at_server = view.is_server && route.priority == Priority::Normal;
         // The server's limit comes last, so that a refused client does not use it up.
         for (name, limit, key) in [
             ("limits.per_address", rates.per_address, address),
@@ -183,7 +183,7 @@ impl RateCounters {
         let (_, wait) = REFUSALS.next(now, self.counter(Key::Refused(network)).load(Relaxed));
         let is_unknown =
             || view.is_server && view.caller(request.token.map(|it| it.digest()), now).is_none();
-        let is_refused = wait != 0 && (is_login(request) || is_unknown());
+        let is_refused = wait != 0 && (request.route().is_login || is_unknown());
         if is_refused { Err(exceeded(REFUSALS_NAME, wait, false)) } else { Ok(()) }
     }
 
@@ -194,10 +194,13 @@ impl RateCounters {
         result: Option<Result<&Response, &Error>>,
     ) -> bool {
         match result {
-            Some(Ok(response)) if is_login(request) => 400 <= response.status,
-            Some(Ok(response)) => response.status == 403 && response.accessor.is_none(),
+            Some(Ok(response)) if response.status < 400 => false,
+            Some(Ok(response)) => {
+                response.outcome() == Outcome::Denied && response.accessor.is_none()
+                    || request.route().is_login
+            }
             Some(Err(Error::UnknownToken | Error::Denied(_))) => true,
-            Some(Err(_)) | None => is_login(request),
+            Some(Err(_)) | None => request.route().is_login,
         }
     }
 
@@ -252,9 +255,6 @@ pub fn network(address: IpAddr) -> Option<IpAddr> {
         IpAddr::V6(it) => Some(Ipv6Addr::from_bits(it.to_bits() >> 64 << 64).into()),
     }
 }
-
-/// The paths that operators need even if a server is at its limit.
-const EXEMPT: [&str; 3] = ["/v1/agent/", "/v1/status/", "/v1/operator/"];
 
 /// For unknown tokens and failed logins of one address.
 const REFUSALS: Rate = Rate::new(20.0, 20.0);

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use tribune_api::endpoint::Cost;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_api::memory::{self, Purpose};
+use tribune_api::memory::Purpose;
 use tribune_base::hash::fnv1a;
 
 /// The lists and transactions in progress on spare connections, by their paths. They can wait at a server for seconds.
@@ -19,10 +20,11 @@ impl SpareRequests {
     ///
     /// The request would keep the connection for too long.
     pub fn admit(&mut self, request: &Request<'_>) -> Result<Option<Arc<()>>, Error> {
-        if memory::may_wait(request.path, request.query) {
+        let route = request.route();
+        if route.may_block(request.query) {
             return Err(Purpose::Connections.refusal());
         }
-        if !memory::may_be_costly(request) && request.path != "/v1/txn" {
+        if !route.may_be_costly(request) && route.cost != Cost::Transaction {
             return Ok(None);
         }
         let paths = &mut self.0;

@@ -25,6 +25,7 @@ use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 pub use self::http::CachedRead;
+use crate::view::View;
 
 /// The last answers for one protocol. The shell keeps them for all its threads.
 #[derive(Debug)]
@@ -57,6 +58,31 @@ pub trait Key: Clone + Ord {
     fn covers(&self, _relative: &Self) -> bool {
         true
     }
+
+    /// Whether the agent has learnt by other means that the answer is wrong.
+    fn is_outdated(&self, _view: &View) -> bool {
+        false
+    }
+}
+
+/// One request that a stored answer may stand in for.
+#[derive(Debug)]
+pub struct StoreLookup<K> {
+    /// Identifies its answer.
+    pub key: K,
+    terms: Terms,
+    /// Its timeouts count from this moment.
+    began: Instant,
+}
+
+/// The result of a [`StoreLookup`].
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // A result exists only for a moment.
+pub enum Served {
+    /// The response of the servers.
+    New(Response),
+    /// A stored answer, and the response that it replaces.
+    Earlier(Earlier, Option<Response>),
 }
 
 /// What a response means.
@@ -115,13 +141,64 @@ pub struct Earlier {
 }
 
 #[derive(Debug)]
-struct Entry {
+pub(crate) struct Entry {
     response: Response,
-    asked: Instant,
+    pub(crate) asked: Instant,
     is_empty: bool,
     len: usize,
     /// When the servers have last failed to answer, or were last asked since then.
     failed: Option<Instant>,
+}
+
+impl<K: Key> StoreLookup<K> {
+    /// Begins a lookup.
+    pub const fn new(key: K, terms: Terms, now: Instant) -> Self {
+        Self { key, terms, began: now }
+    }
+
+    /// Like [`Store::plan`], with the time that is left.
+    pub fn plan(
+        &self,
+        store: &mut Store<K>,
+        view: &View,
+        now: Instant,
+        is_refreshing: bool,
+    ) -> Plan {
+        let left = |timeout| (self.began + timeout).since(now);
+        match store.plan(now, &self.key, &self.terms(view), is_refreshing) {
+            Plan::Join(timeout) | Plan::Ask(Some(timeout)) if left(timeout).is_zero() => {
+                self.on_timeout(store, view, now).map_or(Plan::Ask(None), Plan::Use)
+            }
+            Plan::Join(timeout) => Plan::Join(left(timeout)),
+            Plan::Ask(timeout) => Plan::Ask(timeout.map(left)),
+            Plan::Use(earlier) => Plan::Use(earlier),
+        }
+    }
+
+    /// The servers have not answered in the time of [`Plan::Ask`]. `None`: the lookup goes on waiting for them.
+    pub fn on_timeout(&self, store: &mut Store<K>, view: &View, now: Instant) -> Option<Earlier> {
+        store.repeat(now, &self.key, &self.terms(view))
+    }
+
+    /// They have answered, and their response is [recorded](Store::record).
+    pub fn on_response(
+        &self,
+        store: &mut Store<K>,
+        view: &View,
+        now: Instant,
+        verdict: Verdict,
+        response: Response,
+    ) -> Served {
+        match store.replacement(now, &self.key, &self.terms(view), verdict, &response) {
+            Some(earlier) => Served::Earlier(earlier, Some(response)),
+            None => Served::New(response),
+        }
+    }
+
+    fn terms(&self, view: &View) -> Terms {
+        let stale = if self.key.is_outdated(view) { Duration::ZERO } else { self.terms.stale };
+        Terms { stale, ..self.terms }
+    }
 }
 
 impl<K> Default for Store<K> {
@@ -251,7 +328,7 @@ impl<K: Key> Store<K> {
         Some(formats.max_by_key(|(other, it)| (*other == key, it.asked))?.1)
     }
 
-    fn remove(&mut self, keys: impl RangeBounds<K>, goes: impl Fn(&K, &Entry) -> bool) {
+    pub(crate) fn remove(&mut self, keys: impl RangeBounds<K>, goes: impl Fn(&K, &Entry) -> bool) {
         for (_, entry) in self.entries.extract_if(keys, |key, it| goes(key, it)) {
             self.len -= entry.len;
             self.empty_len -= if entry.is_empty { entry.len } else { 0 };

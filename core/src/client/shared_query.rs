@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_api::endpoint::Listing;
 use tribune_api::http::Method;
 use tribune_base::bug;
 use tribune_base::secret::{Digest, Secret};
@@ -139,7 +140,8 @@ impl SharedQueries {
 /// `None`: the answer may depend on the client, or the request is no query.
 fn key_of(Forward { request, recipient }: &Forward) -> Option<Key> {
     let (Request::Http(it), Recipient::AnyServer) = (request, recipient) else { return None };
-    let is_query = it.method == Method::Get && PATHS.iter().any(|path| it.path.starts_with(path));
+    let is_query =
+        it.method == Method::Get && it.route().cached.is_some_and(|it| it != Listing::Execution);
     is_query.then(|| (it.path.clone(), it.query.clone(), it.token.as_ref().map(Secret::digest)))
 }
 
@@ -147,5 +149,3 @@ fn key_of(Forward { request, recipient }: &Forward) -> Option<Key> {
 fn deadline(since: Instant, wait: Duration) -> Instant {
     since + (wait / 16).min(Duration::from_secs(1))
 }
-
-const PATHS: [&str; 3] = ["/v1/kv/", "/v1/health/", "/v1/catalog/"];

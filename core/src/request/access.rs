@@ -11,6 +11,7 @@ use tribune_acl::{Caller, Resource, Visibility};
 use tribune_api::acl::internal::TokenRules;
 use tribune_api::acl::{self, Prepared, Target, internal};
 use tribune_api::agent::AgentCall;
+use tribune_api::endpoint::{self, Route};
 use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, Request, Response};
 use tribune_api::plan::{Authority, Consistency, Plan, PoolCall, Query};
@@ -29,9 +30,11 @@ use crate::reply::Restart;
 use crate::rpc::{self, Group, Peer, Recipient};
 use crate::tracking::Tracking;
 
-/// What the attempts of one request have found out. The shell keeps it until the response.
+/// What the attempts of one request have found out. Its [`Exchange`](super::Exchange) keeps it until the response.
 #[derive(Clone, Debug, Default)]
 pub struct Attempt {
+    /// `None`: each step routes the request itself.
+    route: Option<Route>,
     /// Whether the state includes all changes from before the request. At a client agent: whether it has asked a
     /// server to confirm its views.
     pub(super) is_confirmed: bool,
@@ -47,7 +50,9 @@ pub struct Attempt {
     pub(super) began: Option<Instant>,
     /// How often the leader has refused the write.
     pub(crate) refusals: u8,
+    /// Identifies a write that another agent has forwarded.
     pub(super) tracking: Option<Box<Tracking>>,
+    /// The public id of the caller's token, once it is known.
     pub(crate) accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
     pub bootstrap_reset: Index,
@@ -60,6 +65,14 @@ impl Attempt {
     /// The first attempt of a request that another agent has forwarded with `tracking`.
     pub fn with(tracking: Option<Tracking>) -> Self {
         Self { tracking: tracking.map(Box::new), ..Self::default() }
+    }
+
+    pub(super) fn routed(route: Route, tracking: Option<Tracking>) -> Self {
+        Self { route: Some(route), ..Self::with(tracking) }
+    }
+
+    pub(crate) fn route_of(&self, request: &Request<'_>) -> Route {
+        self.route.unwrap_or_else(|| request.route())
     }
 
     /// Prepares the next attempt.
@@ -101,8 +114,9 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
+        let route = &attempt.route_of(request);
         // A client agent forwards most requests without a look at their token.
-        let (view, token) = (self.view, LazyCell::new(|| self.token(request)));
+        let (view, token) = (self.view, LazyCell::new(|| self.token(request, route)));
         let (state, context) = (&view.snapshot, &*view.context);
         let is_confirmed = self.is_confirmed(attempt);
         let confirm = || Step::Submit(Call::Confirm(*token));
@@ -118,14 +132,14 @@ impl<A: Answers> Arrival<'_, A> {
                 return Step::Done(refusal.into());
             }
         }
-        let (is_known, mut plan, mut caller) = self.plan_for(request, found, is_confirmed);
+        let (is_known, mut plan, mut caller) = self.plan_for(request, route, found, is_confirmed);
         attempt.accessor = caller.accessor;
         let is_local =
             plan.authority() == Authority::Agent || view.is_server && plan.is_for_outages();
         match plan.authority() {
             _ if is_local && let Some(recovery) = context.acl.recovery(*token, &context.node) => {
                 caller = recovery;
-                plan = self.plan(request, &caller);
+                plan = self.plan(request, route, &caller);
             }
             Authority::Agent if attempt.is_provisional && !plan.is_for_outages() => {
                 return Step::Done(Error::NoClusterLeader.into());
@@ -138,7 +152,7 @@ impl<A: Answers> Arrival<'_, A> {
                 {
                     return step;
                 }
-                return self.route(request, plan, caller, new_id);
+                return self.dispatch(request, plan, caller, new_id);
             }
             Authority::None => {}
             _ if !is_known && !is_confirmed && !bug!(A05) => return confirm(),
@@ -146,7 +160,7 @@ impl<A: Answers> Arrival<'_, A> {
             Authority::Recipient if token.is_some() && caller.token.is_none() && !is_confirmed => {
                 return confirm();
             }
-            Authority::Recipient => return self.pass_on(request, plan, caller, new_id),
+            Authority::Recipient => return self.pass_on(request, route, plan, caller, new_id),
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
@@ -163,7 +177,7 @@ impl<A: Answers> Arrival<'_, A> {
         if !is_confirmed && needs_confirmation(&plan) {
             return confirm();
         }
-        attempt.tolerated = caller.strict().and_then(|it| self.violation(request, &it));
+        attempt.tolerated = caller.strict().and_then(|it| self.violation(request, route, &it));
         if matches!(plan, Plan::Agent(_)) && self.from.is_none() {
             caller.secret = request.token.map(|it| it.owned().into());
         }
@@ -189,6 +203,7 @@ impl<A: Answers> Arrival<'_, A> {
     fn plan_for(
         &self,
         request: &Request<'_>,
+        route: &Route,
         found: Option<Caller>,
         is_confirmed: bool,
     ) -> (bool, Plan, Caller) {
@@ -196,7 +211,7 @@ impl<A: Answers> Arrival<'_, A> {
             let is_known = found.is_some();
             let caller =
                 Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
-            let mut plan = self.plan(request, &caller);
+            let mut plan = self.plan(request, route, &caller);
             if let Plan::Write(write) = &mut plan {
                 // The permissions depend on the rows that it means. The leader resolves them again, with a newer state.
                 self.view.snapshot.resolve_ids(&mut write.entry);
@@ -205,10 +220,9 @@ impl<A: Answers> Arrival<'_, A> {
         };
         let (view, (mut is_known, plan, caller)) = (self.view, planned(found));
         if view.is_server && !is_confirmed {
-            if self.is_orphan()
-                && (plan.is_for_outages() || self.is_for_other_agent(request, &plan))
+            if self.is_orphan() && (plan.is_for_outages() || self.is_for_other_agent(route, &plan))
             {
-                return planned(self.logged_caller(self.token(request), &plan));
+                return planned(self.logged_caller(self.token(request, route), &plan));
             }
             if plan.authority() == Authority::Agent && view.context.acl.mode == acl::Mode::Enforcing
             {
@@ -236,9 +250,9 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     /// Whether another agent decides about the request in the end.
-    fn is_for_other_agent(&self, request: &Request<'_>, plan: &Plan) -> bool {
+    fn is_for_other_agent(&self, route: &Route, plan: &Plan) -> bool {
         matches!(plan, Plan::OtherAgent(_))
-            || request.path == internal::RULES
+            || route.kind == endpoint::Kind::TokenRules
                 && matches!(plan, Plan::Read(_))
                 && !self.distrusts_state()
     }
@@ -277,15 +291,16 @@ impl<A: Answers> Arrival<'_, A> {
             return Some(Error::UnknownToken.into());
         };
         let (caller, view) = (caller.strict().unwrap_or(caller), self.view);
-        let refusal = self.plan(request, &caller).refusal(&caller, &view.snapshot, &view.context);
+        let plan = self.plan(request, &attempt.route_of(request), &caller);
+        let refusal = plan.refusal(&caller, &view.snapshot, &view.context);
         refusal.or_else(|| (1 < attempt.refusals).then(|| Error::PermissionDenied.into()))
     }
 
     /// The token of the request. Agents send each other references where the secret is not needed.
-    fn token(&self, request: &Request<'_>) -> Option<Digest> {
+    fn token(&self, request: &Request<'_>, route: &Route) -> Option<Digest> {
         let is_reference = match self.from {
             Some(Recipient::Agent(_)) => true,
-            Some(Recipient::AnyServer) => request.path == internal::RULES,
+            Some(Recipient::AnyServer) => route.kind == endpoint::Kind::TokenRules,
             Some(Recipient::Leader | Recipient::Datacenter(_)) | None => false,
         };
         request.token.map(|it| if is_reference { internal::referenced(it) } else { it.digest() })
@@ -295,16 +310,17 @@ impl<A: Answers> Arrival<'_, A> {
     fn pass_on(
         &self,
         request: &Request<'_>,
+        route: &Route,
         plan: Plan,
         caller: Caller,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
-        let reference = self.token(request).map(internal::reference);
+        let reference = self.token(request, route).map(internal::reference);
         let token = match matches!(plan, Plan::OtherAgent(_)) {
             true => reference.as_ref().map(Secret::borrowed),
             false => self.without_local(request.token),
         };
-        self.route(&Request { token, ..request.clone() }, plan, caller, new_id)
+        self.dispatch(&Request { token, ..request.clone() }, plan, caller, new_id)
     }
 
     pub(crate) fn without_local<'a>(
@@ -328,7 +344,7 @@ impl<A: Answers> Arrival<'_, A> {
         let view = self.view;
         // A reference to a token must lead to nothing but the plans that are open to agents.
         if matches!(self.from, Some(Recipient::Agent(_))) {
-            return self.route(request, plan, caller, new_id);
+            return self.dispatch(request, plan, caller, new_id);
         }
         if let Plan::Acl { change, pretty } = plan {
             let mut server = acl::Server {
@@ -365,7 +381,7 @@ impl<A: Answers> Arrival<'_, A> {
                 return self.to_primary(request, plan.wait());
             }
         }
-        self.route(request, plan, caller, new_id)
+        self.dispatch(request, plan, caller, new_id)
     }
 
     /// Whether the answer has the secret of a global token, which only the primary datacenter can show.
@@ -396,8 +412,8 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     /// What the caller would lack if the rules were enforced.
-    fn violation(&self, request: &Request<'_>, caller: &Caller) -> Option<String> {
-        let (plan, view) = (self.plan(request, caller), self.view);
+    fn violation(&self, request: &Request<'_>, route: &Route, caller: &Caller) -> Option<String> {
+        let (plan, view) = (self.plan(request, route, caller), self.view);
         if let Err(denied) =
             caller.permissions.check(|it| plan.needs(&view.snapshot, &view.context, it))
         {

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!   question ──> [ step ] ─┬─> the answer from the view
-//!       ^                  ├─> [ forward ] to a server or to another datacenter
-//!       │                  └─> [ confirmation_for ] ─┐
-//!       └─────────────────────── [ confirmed ] <─────┘
+//!       ^                  └─> [ Exchange ] ─┬─> a server, another datacenter or a recursor
+//!       └────────────── a confirmation <─────┘
 //! ```
+
+mod exchange;
 
 use std::cell::Cell;
 
@@ -24,9 +25,13 @@ use tribune_base::time::{Duration, Instant};
 use tribune_state::acl::ANONYMOUS_SECRET;
 use tribune_state::excerpt::Excerpt;
 
+pub use self::exchange::{Action, Exchange, Resolution};
 use crate::call::Call;
-pub use crate::client::fallback::dns::{AnswerKey, LastAnswers};
+pub use crate::client::fallback::dns::AnswerKey;
 use crate::client::shown::{Found, Terms};
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::LastAnswers;
 use crate::rpc::{Forward, Recipient, Request};
 use crate::subscription::{LEASE, LocalView, Lookup};
 use crate::view::View;

@@ -164,7 +164,7 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
 
     let query = Query::from(tribune_api::catalog::Query::Node {
         node,
-        selection: plan::Selection::default(),
+        selection: tribune_api::plan::Selection::default(),
     });
     let ask = |view: &View, min_index| {
         let (consistency, wait) = (Consistency::Stale, Duration::from_secs(1));

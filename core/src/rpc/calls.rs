@@ -508,7 +508,7 @@ impl PendingCall {
         let Call::Forward(Forward { request: Request::Http(request), .. }) = &self.call else {
             return false;
         };
-        request.path.ends_with(TRANSFER_LEADER)
+        request.route().kind == tribune_api::endpoint::Kind::LeaderTransfer
     }
 }
 
@@ -540,9 +540,6 @@ impl Origin {
         }
     }
 }
-
-/// The path of the request that makes another server the leader.
-const TRANSFER_LEADER: &str = "/raft/transfer-leader";
 
 /// The minimum pause after all servers have failed. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);

@@ -5,7 +5,7 @@ use tribune_acl::Caller;
 use tribune_api::acl;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_api::plan::{self, Plan, Write, WriteAnswer};
+use tribune_api::plan::{Plan, Write, WriteAnswer};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 
@@ -38,7 +38,7 @@ impl<A: Answers> Arrival<'_, A> {
         }
         let request = &Request { token: self.without_local(request.token), ..request.clone() };
         let new_id = &mut tracking.ids(Uuid::default);
-        let step = match plan::plan(request, &Caller::UNRESTRICTED, context) {
+        let step = match attempt.route_of(request).plan(request, &Caller::UNRESTRICTED, context) {
             Plan::Remote(there) if !is_across => {
                 let request = rpc::Request::Http(request.to_owned(&context.node));
                 forward(request, Recipient::Datacenter(there.datacenter), Duration::ZERO)

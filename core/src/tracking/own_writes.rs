@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tribune_api::endpoint::Kind;
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::bug;
@@ -134,7 +135,7 @@ impl OwnWrites {
 
     fn next_attempt(&mut self, at: usize, original: &Original, wall: WallTime) -> Tracking {
         let needs_seed = matches!(original, Original::Forward(Forward { request: Request::Http(it), .. }, _)
-            if !it.path.starts_with("/v1/kv/"));
+            if it.route().kind != Kind::Key);
         let waits = matches!(original, Original::Forward(_, wait) if !wait.is_zero());
         Tracking {
             mark: self.next_mark(self.lanes[at].0, if waits { NUMBERS_OF_WAIT } else { 1 }, wall),

@@ -10,14 +10,15 @@ use tribune_api::ui::Submission;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
+use tribune_core::request::{Exchange, Incoming, Requester};
 use tribune_core::{
-    Agent, Answer, Arrival, Attempt, Call, Input, Output, Rendered, Reply, RequestId, Restored,
-    Step, Uncached,
+    Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
 };
 use tribune_state::kv_history::Rule;
 use tribune_state::{Registration, Service, mass_failure};
 
 use crate::sample::Sample;
+use crate::world::exchange::{Progress, advance, environment};
 use crate::world::{secs, server_config, write_call};
 
 /// The secret of the management token.
@@ -148,22 +149,27 @@ impl Server {
 
     /// `None`: the request waits, or the shell executes it.
     pub fn step(&mut self, request: &OwnedRequest) -> Option<Answer> {
-        let mut attempt = Attempt::default();
+        let (incoming, route) = (Incoming::Http(request.as_request()), request.route());
+        let mut exchange = Exchange::new(
+            incoming,
+            route,
+            Requester::Internal,
+            &environment(&self.agent.view(), self.now),
+        );
         loop {
-            let arrival =
-                Arrival { from: None, view: &self.agent.view(), now: self.now, answers: &Uncached };
             let mut new_id = || {
                 self.count += 1;
                 Uuid::from_entropy(u128::from(self.count) << 96)
             };
-            let call = match arrival.step(&request.as_request(), &mut attempt, &mut new_id) {
-                Step::Done(answer) => return Some(answer),
-                Step::Submit(call) => call,
-                Step::Download(_) | Step::Login(_) | Step::Join { .. } => return None,
-            };
-            let reply = self.submit(call)?;
-            let Reply::Restart(reason) = reply else { return Some(reply.into()) };
-            attempt.restart(reason);
+            match advance(&mut exchange, &environment(&self.agent.view(), self.now), &mut new_id) {
+                Progress::Execute(task) => {
+                    let Step::Submit(call) = task.step else { return None };
+                    let reply = self.submit(call)?;
+                    exchange.on_reply(Ok(reply), &environment(&self.agent.view(), self.now));
+                }
+                Progress::Tolerate(_) => {}
+                Progress::Respond(result) => return Some(result.unwrap_or_else(Answer::from)),
+            }
         }
     }
 

@@ -6,12 +6,11 @@ use std::ops::RangeInclusive;
 use tribune_api::acl::DownPolicy;
 use tribune_api::dns::name::{self, Lookup};
 use tribune_api::dns::{self, Config, Question, Rcode, RecordKind, Source};
-use tribune_api::http::Response;
 use tribune_base::secret::Digest;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::Duration;
 use tribune_state::excerpt::Subject;
 
-use super::{Key, Plan, Store, Terms, Verdict};
+use super::{Key, Store, Terms, Verdict};
 use crate::request::dns::Attempt;
 use crate::view::View;
 
@@ -66,14 +65,10 @@ impl AnswerKey {
     pub fn terms(&self, view: &View, config: &Config) -> Terms {
         let (settings, views) = (&view.context.acl, view.local_views.as_ref());
         let is_denied = settings.is_on() && settings.down_policy == DownPolicy::Deny;
-        // A view without rows knows that the response is outdated.
-        let is_gone = views
-            .zip(self.subject.clone())
-            .is_some_and(|(it, subject)| it.is_empty(&(self.token, subject)));
         let stale = config.max_stale.unwrap_or(AGE_MAX).min(AGE_MAX);
         Terms {
             fresh: Duration::ZERO,
-            stale: if config.allow_stale && !is_denied && !is_gone {
+            stale: if config.allow_stale && !is_denied && !self.is_outdated(view) {
                 stale
             } else {
                 Duration::ZERO
@@ -105,6 +100,12 @@ impl Key for AnswerKey {
 
     fn covers(&self, relative: &Self) -> bool {
         self.tag.is_none() || relative.tag == self.tag
+    }
+
+    /// A view without rows knows that the name is gone.
+    fn is_outdated(&self, view: &View) -> bool {
+        let views = view.local_views.as_ref().zip(self.subject.clone());
+        views.is_some_and(|(it, subject)| it.is_empty(&(self.token, subject)))
     }
 }
 
@@ -145,48 +146,6 @@ impl Store<AnswerKey> {
     }
 }
 
-/// A [`Store`] for DNS, with the interface of earlier releases.
-#[derive(Debug, Default)]
-pub struct LastAnswers(Store<AnswerKey>);
-
-impl LastAnswers {
-    /// The timeout of [`Store::plan`]. With zero, the servers are not asked.
-    pub fn patience(
-        &mut self,
-        key: &AnswerKey,
-        (view, now): (&View, Instant),
-        config: &Config,
-    ) -> Option<Duration> {
-        let plan = self.0.plan(now, key, &key.terms(view, config), false);
-        if let Plan::Ask(timeout) = plan { timeout } else { Some(Duration::ZERO) }
-    }
-
-    /// See [`Store::repeat`].
-    pub fn repeat(
-        &mut self,
-        key: &AnswerKey,
-        (view, now): (&View, Instant),
-        config: &Config,
-    ) -> Option<Response> {
-        Some(self.0.repeat(now, key, &key.terms(view, config))?.response)
-    }
-
-    /// See [`Store::record`].
-    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
-        self.0.record(&key, asked, Verdict::of_dns(rcode as u8, false), response, usize::MAX);
-    }
-
-    /// The response to the question that was sent at `asked` omits no record, so it serves all formats.
-    pub fn replace_formats(&mut self, key: &AnswerKey, asked: Instant) {
-        self.0.remove(key.formats(), |_, it| it.asked < asked);
-    }
-
-    /// See [`Store::forget`].
-    pub fn forget(&mut self, token: Option<Digest>) {
-        self.0.forget(token);
-    }
-}
-
 /// Resolvers repeat a question after two to five seconds.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -195,6 +154,12 @@ const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
 
 #[cfg(test)]
 mod tests {
+    #![allow(deprecated)]
+
+    use tribune_api::http::Response;
+    use tribune_base::time::Instant;
+
+    use crate::compat::LastAnswers;
     use tribune_api::acl::Mode;
     use tribune_api::plan::Context;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use tribune_api::cached::{Key as ReadKey, Policy, Retraction, ViewTerms};
-use tribune_api::error::Error;
+use tribune_api::error::{Error, Outcome};
 use tribune_api::http::{Request, Response};
 use tribune_api::plan::Context;
-use tribune_api::repeated::OwnRows;
 use tribune_base::bug;
 use tribune_base::time::Duration;
 
@@ -17,11 +16,12 @@ use crate::view::View;
 #[derive(Debug)]
 pub struct CachedRead<'a> {
     request: &'a Request<'a>,
-    cache_control: &'a str,
+    pub(crate) cache_control: &'a str,
     /// The parameters with which a view can answer it.
     of_view: Option<String>,
-    context: Arc<Context>,
-    is_server: bool,
+    pub(crate) context: Arc<Context>,
+    pub(crate) is_server: bool,
+    /// Whether this client agent has lost its servers.
     is_cut_off: bool,
 }
 
@@ -81,12 +81,6 @@ impl<'a> CachedRead<'a> {
         }))
     }
 
-    /// The agent's own instances in an answer of the servers that no leader has confirmed.
-    pub fn own_rows(&self, response: &Response) -> Option<OwnRows> {
-        let is_unconfirmed = response.meta.is_some_and(|it| !it.known_leader) && !self.is_server;
-        is_unconfirmed.then(|| OwnRows::of(self.request, &response.body, &self.context))?
-    }
-
     /// Whether a view has given a new response.
     pub fn is_from_view(response: &Response) -> bool {
         response.headers.iter().any(|it| it.0 == CACHE)
@@ -118,14 +112,13 @@ impl Verdict {
     /// The meaning of a response, which servers of all releases send in the form of HTTP. It `is_whole` unless its body
     /// was too long to be collected.
     pub fn of_http(key: &ReadKey, response: &Response, is_whole: bool) -> Self {
-        match response.status {
-            500 => Self::Failed,
-            429 | 501.. => Self::Declined,
-            status if status != 200 || !is_whole || CachedRead::is_from_view(response) => {
-                Self::Gone
+        match response.outcome() {
+            Outcome::Failed => Self::Failed,
+            Outcome::Declined => Self::Declined,
+            Outcome::Answered if is_whole && !CachedRead::is_from_view(response) => {
+                if key.lists_nothing(response) { Self::Empty } else { Self::Found }
             }
-            _ if key.lists_nothing(response) => Self::Empty,
-            _ => Self::Found,
+            Outcome::Answered | Outcome::Denied | Outcome::NotFound | Outcome::Other => Self::Gone,
         }
     }
 }

@@ -46,7 +46,7 @@ impl Tokens {
         let token = if let Request::Dns(it) = request {
             &it.token
         } else if let Request::Http(it) = request
-            && it.query.contains("cached")
+            && tribune_api::cached::may_be_asked(&it.query)
         {
             &it.token
         } else {

@@ -6,6 +6,7 @@ mod call;
 mod config;
 mod disk;
 mod driver;
+pub mod exchange;
 mod lifecycle;
 mod net;
 mod pool;
@@ -66,7 +67,7 @@ pub struct World {
     /// What the permissive mode has reported.
     pub tolerated: Vec<String>,
     /// The HTTP requests in progress, which may start again.
-    requests: BTreeMap<RequestId, request::InProgress>,
+    requests: BTreeMap<RequestId, tribune_core::request::Exchange<'static>>,
     /// The last answer to [`Call::NeedsRejoin`].
     needs_rejoin: bool,
 }

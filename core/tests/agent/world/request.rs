@@ -3,30 +3,23 @@
 use bytes::Bytes;
 use tribune_api::acl::split_token;
 use tribune_api::agent::AgentCall;
+use tribune_api::endpoint::Route;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::plan::Read;
 use tribune_api::query::QuerySource;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
+use tribune_core::request::{Exchange, Incoming, Requester};
 use tribune_core::rpc::{self, Recipient};
-use tribune_core::{
-    Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, Tracking, Uncached,
-};
+use tribune_core::{Answer, Call, Input, Reply, RequestId, Step, Tracking};
 use tribune_state::Command;
 
+use super::exchange::{Progress, advance, environment};
 use super::{World, register_call, stale, write_call};
 
 /// Identifies a request for [`World::reply`]: the agent that received it, and its id.
 pub type Ticket = (String, RequestId);
-
-/// A request. If it was forwarded, `from` has its recipient and how long its sender waits.
-pub(super) struct InProgress {
-    request: rpc::Request,
-    from: Option<(Recipient, Duration)>,
-    tracking: Option<Tracking>,
-    attempt: Attempt,
-}
 
 impl World {
     /// Sends an HTTP request to an agent.
@@ -87,8 +80,8 @@ impl World {
         (name.to_owned(), id)
     }
 
-    /// Takes the first step of a request, as the shell does. `from` has the recipient of a forwarded
-    /// request, and how long its sender waits.
+    /// Serves a request, as the shell does. `from` has the recipient of a forwarded request, and how long its sender
+    /// waits.
     pub(super) fn handle_request(
         &mut self,
         name: &str,
@@ -96,71 +89,68 @@ impl World {
         request: rpc::Request,
         from: Option<(&Recipient, Duration)>,
     ) {
-        let from = from.map(|(recipient, wait)| (recipient.clone(), wait));
         let (request, tracking) = request.detach();
-        self.attempt(
-            name,
-            id,
-            InProgress { request, from, tracking, attempt: Attempt::with(tracking) },
-        );
-    }
-
-    fn attempt(&mut self, name: &str, id: RequestId, mut it: InProgress) {
-        let (from, wait_max) = it.from.as_ref().map(|(from, wait)| (from, *wait)).unzip();
-        let arrival =
-            Arrival { from, view: &self.agent(name).view(), now: self.now, answers: &Uncached };
-        let mut ids = (u128::from(id.0) << 96..).map(Uuid::from_entropy);
-        let step = match &it.request {
-            rpc::Request::Http(request)
-                if let Some(tracking) = it.tracking.filter(|it| it.is_inquiry()) =>
-            {
-                match arrival.inquiry(&request.as_request(), tracking, &mut it.attempt) {
-                    Ok(call) => Step::Submit(call),
-                    Err(error) => {
-                        self.requests.insert(id, it);
-                        return self.finish(name, id, Err(error));
-                    }
-                }
+        let requester = match from {
+            Some((recipient, wait)) => {
+                Requester::Agent { recipient: recipient.clone(), wait, tracking }
             }
+            None => Requester::Internal,
+        };
+        let (route, incoming) = match request {
+            rpc::Request::Http(request) => (request.route(), Incoming::OwnedHttp(request)),
+            rpc::Request::Query(query) => (Route::NONE, Incoming::Query(query)),
             rpc::Request::Tracked(_) => unreachable!("the tracking is detached"),
-            rpc::Request::Http(request) => {
-                arrival.step(&request.as_request(), &mut it.attempt, &mut || ids.next().unwrap())
-            }
-            rpc::Request::Query(query) => arrival.remote_query(query, &it.attempt),
             rpc::Request::Report | rpc::Request::ReportFor(_) => panic!("only processes diagnose"),
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
         };
-        if let Some(text) = it.attempt.tolerated.take() {
-            self.input(name, Input::Tolerated(text));
-        }
-        self.requests.insert(id, it);
-        self.take_step(name, id, step, wait_max);
+        let view = self.agent(name).view();
+        let exchange = Exchange::new(incoming, route, requester, &environment(&view, self.now));
+        self.drive(name, id, exchange);
     }
 
-    fn take_step(&mut self, name: &str, id: RequestId, step: Step, wait_max: Option<Duration>) {
-        match step {
-            Step::Done(answer) => self.finish(name, id, Ok(answer.into())),
-            Step::Submit(call) => self.input(name, Input::Request { id, call, wait_max }),
-            Step::Download(_) | Step::Login(_) | Step::Join { .. } => {
-                self.finish(name, id, Ok(Response::text(599, "a step of the shell").into()));
+    fn drive(&mut self, name: &str, id: RequestId, mut exchange: Exchange<'static>) {
+        let mut ids = (u128::from(id.0) << 96..).map(Uuid::from_entropy);
+        let view = self.agent(name).view();
+        match advance(&mut exchange, &environment(&view, self.now), &mut || ids.next().unwrap()) {
+            Progress::Tolerate(text) => {
+                self.input(name, Input::Tolerated(text));
+                self.drive(name, id, exchange);
+            }
+            Progress::Execute(task) => {
+                self.requests.insert(id, exchange);
+                if let Step::Submit(call) = task.step {
+                    self.input(name, Input::Request { id, call, wait_max: task.wait_max });
+                } else {
+                    self.finish(name, id, Ok(Response::text(599, "a step of the shell").into()));
+                }
+            }
+            Progress::Respond(result) => {
+                let tracking = match exchange.requester() {
+                    Requester::Agent { tracking, .. } => *tracking,
+                    Requester::Client | Requester::Internal => None,
+                };
+                self.send_result(name, id, tracking, result.map(Response::from));
             }
         }
+    }
+
+    /// The agent has replied to a call.
+    pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Reply, Error>) {
+        let Some(mut exchange) = self.requests.remove(&id) else {
+            return self.send_result(name, id, None, result.map(|it| Answer::from(it).into()));
+        };
+        exchange.on_reply(result, &environment(&self.agent(name).view(), self.now));
+        self.drive(name, id, exchange);
     }
 
     /// Sends the result of a request to its client, or to the agent that has forwarded it.
-    pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Reply, Error>) {
-        let tracking = self.requests.get(&id).and_then(|it| it.tracking);
-        let result = match (result, self.requests.remove(&id)) {
-            (Ok(Reply::Restart(reason)), Some(mut it)) => {
-                it.attempt.restart(reason);
-                return self.attempt(name, id, it);
-            }
-            (result, request) => result.map(|reply| {
-                let mut response = Answer::from(reply).into();
-                request.inspect(|it| it.attempt.finish(&mut response));
-                response
-            }),
-        };
+    fn send_result(
+        &mut self,
+        name: &str,
+        id: RequestId,
+        tracking: Option<Tracking>,
+        result: Result<Response, Error>,
+    ) {
         let host = self.hosts.get_mut(name).unwrap();
         if let Some(call) = host.forwarded.remove(&id) {
             let result = if let Some(it) = tracking {

@@ -1,0 +1,40 @@
+//! Drives an [`Exchange`] at an agent that has no limit on its memory, and stores no answers.
+
+use tribune_api::error::Error;
+use tribune_base::id::Uuid;
+use tribune_base::time::Instant;
+use tribune_core::request::{Action, Environment, Exchange, Task};
+use tribune_core::{Answer, Uncached, View};
+
+/// Where an exchange has stopped.
+pub enum Progress {
+    Execute(Box<Task>),
+    Tolerate(String),
+    Respond(Box<Result<Answer, Error>>),
+}
+
+pub const fn environment(view: &View, now: Instant) -> Environment<'_> {
+    Environment { view, now, answers: &Uncached, budget_max: usize::MAX, has_stored_answers: false }
+}
+
+/// Executes the actions that need nothing but the view.
+pub fn advance(
+    exchange: &mut Exchange<'_>,
+    env: &Environment<'_>,
+    new_id: &mut dyn FnMut() -> Uuid,
+) -> Progress {
+    loop {
+        match exchange.poll() {
+            Action::Evaluate { .. } => exchange.evaluate(env, new_id),
+            Action::Hold { answer, .. } => exchange.on_held(answer, true, env),
+            Action::Execute(task) => return Progress::Execute(task),
+            Action::Tolerate(text) => return Progress::Tolerate(text),
+            Action::Respond(result) => return Progress::Respond(result.into()),
+            Action::Reserve { .. }
+            | Action::Release
+            | Action::Abandon(_)
+            | Action::Retract(_)
+            | Action::Record { .. } => {}
+        }
+    }
+}

@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::error;
 use tribune_api::agent::{Counter, Timer};
+use tribune_api::cached::Retraction;
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::id_map::IdMap;
@@ -381,7 +382,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     self.handle.meter().count(Counter::RpcRequest, 1);
                     let wait = Duration::from_millis(wait_ms.into());
                     let id = IncomingId { connection, call: id };
-                    self.forwarded.start((from, peer.clone()), id, wait, forward, &responses);
+                    self.forwarded.start(from, peer.clone(), id, wait, forward, &responses);
                 }
                 Frame::Request { id, call, .. } => match self.decrypt(call) {
                     Some(call) => {
@@ -625,7 +626,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 });
             }
             Output::Recovered => self.delete(PEERS.to_owned()),
-            Output::Event(Event::TokenChanged(token)) => self.handle.shared().edge.forget(token),
+            Output::Event(Event::TokenChanged(token)) => {
+                self.handle.shared().edge.retract(&Retraction::of_token(token));
+            }
             Output::Event(event) => {
                 if event == Event::LogRepaired {
                     self.delete(format!("raft/wal/{}", wal::INCOMPLETE));

@@ -18,9 +18,9 @@ use tribune_state::trust;
 
 use crate::admission::MemoryBudget;
 use crate::clock::Clock;
-use crate::edge::Memory;
 use crate::edge::cache::AnswerCache;
 use crate::edge::protection::Protection;
+use crate::edge::state::EdgeState;
 use crate::entropy::Ids;
 use crate::observe::meter::Meter;
 use crate::observe::observer::Observer;
@@ -37,7 +37,7 @@ pub struct AgentHandle {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
-    pub(crate) edge: Memory,
+    pub(crate) edge: EdgeState,
     pub(crate) clock: Clock,
     ids: Ids,
     pub(crate) meter: Meter,
@@ -82,7 +82,7 @@ impl AgentHandle {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
-        let edge = Memory::new(clock, protection.budget());
+        let edge = EdgeState::new(clock, protection.budget());
         let shared = Shared {
             view,
             edge,
@@ -133,6 +133,12 @@ impl AgentHandle {
     pub fn set_security(&self, security: Security) {
         // This fails only if the agent has stopped.
         let _ = self.shared.messages.send(ToAgent::Report(Input::Security(Box::new(security))));
+    }
+
+    /// Reports a request that only the permissive mode permits.
+    pub(crate) fn tolerate(&self, text: String) {
+        // This fails only if the agent has stopped.
+        let _ = self.shared.messages.send(ToAgent::Report(Input::Tolerated(text)));
     }
 
     /// Returns the cache of rendered answers.

@@ -30,6 +30,7 @@ mod admission;
 pub mod backup;
 pub mod check;
 pub mod clock;
+mod compat;
 pub mod disk;
 pub mod driver;
 pub mod edge;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -408,6 +409,7 @@ const IO_LAYERS: &[&str] = &[
     "check",
     "join",
     "driver",
+    "compat",
 ];
 
 /// The modules of its own crate that the files of a module import. Tests may import more, and `pub use` only keeps the
@@ -447,6 +449,87 @@ fn lower_rooms_import_nothing_from_above() {
             assert!(layer(&name) <= own, "{} imports {name}", file.display());
         }
     }
+}
+
+/// The product code of a file, without its comments and its tests.
+fn product_code(file: &Path) -> String {
+    if file.to_string_lossy().rsplit("/src/").next().unwrap().contains("tests") {
+        return String::new();
+    }
+    let text = fs::read_to_string(file).unwrap();
+    let tests = regex::Regex::new(r"\n(#\[cfg\(test\)\]\nmod tests \{|#\[(tokio::)?test)").unwrap();
+    let code = tests.split(&text).next().unwrap().lines();
+    Vec::from_iter(code.filter(|it| !it.trim_start().starts_with("//"))).join("\n")
+}
+
+/// The web interface routes the paths below `/ui/` itself.
+#[test]
+fn only_the_router_tests_the_path_of_a_request() {
+    let test = regex::Regex::new(concat!(
+        r"\.path\s*(==|!=|\.(starts_with|ends_with|contains|strip_|split))|",
+        r"(==|!=|match|contains\(&)\s*\w+\.path\b[^(]|",
+        r#"(==|!=|_with\(|contains\(|strip_\w+\(|split\w*\()\s*b?"/(v1|ui|ofrep)"#,
+    ));
+    let (test, mut found) = (test.unwrap(), Vec::new());
+    assert!(test.is_match(r#"it.path == PATH"#) && test.is_match(r#"it.starts_with("/v1/kv")"#));
+    for folder in ["core/src", "core/api/src", "io/src"] {
+        for file in files_below(&root().join(folder), "rs") {
+            let name = file.strip_prefix(root()).unwrap().to_str().unwrap();
+            if !name.starts_with("core/api/src/endpoint")
+                && !name.starts_with("core/api/src/v1/ui/")
+            {
+                let code = product_code(&file);
+                found.extend(test.find_iter(&code).map(|it| format!("{name}: {}", it.as_str())));
+            }
+        }
+    }
+    assert!(found.is_empty(), "give the endpoint a property instead: {found:#?}");
+}
+
+/// The modules among `all` that the code of `module` names. Each is a path such as `edge::http::ui`.
+fn named_modules(module: &str, code: &str, all: &BTreeMap<String, String>) -> BTreeSet<String> {
+    let path = regex::Regex::new(r"(?:pub\(in [\w:]+\))|((?:\w+::)+)(\w+|\{[^;]*\})").unwrap();
+    let mut named = BTreeSet::new();
+    for found in path.captures_iter(code).filter(|it| it.get(1).is_some()) {
+        for item in found[2].split([',', '{', '}']).map(str::trim).filter(|it| !it.is_empty()) {
+            let mut parts = Vec::from_iter(module.split("::"));
+            for part in found[1].split("::").chain(item.split("::")) {
+                match part {
+                    "" | "self" => {}
+                    "crate" => parts.clear(),
+                    "super" => _ = parts.pop(),
+                    name => parts.push(name),
+                }
+            }
+            let mut prefixes = (1..=parts.len()).rev().map(|len| parts[..len].join("::"));
+            named.extend(prefixes.find(|it| all.contains_key(it)).filter(|it| it != module));
+        }
+    }
+    named
+}
+
+/// The handle counts too, because it holds the state of the edge.
+#[test]
+fn the_files_of_the_edge_import_each_other_in_no_circle() {
+    let source = root().join("io/src");
+    let mut code = BTreeMap::new();
+    for file in
+        files_below(&source.join("edge"), "rs").into_iter().chain([source.join("handle.rs")])
+    {
+        let name = file.strip_prefix(&source).unwrap().with_extension("").display().to_string();
+        code.insert(name.trim_end_matches("/mod").replace('/', "::"), product_code(&file));
+    }
+    let imports = code.iter().map(|(module, text)| (module, named_modules(module, text, &code)));
+    let mut imports = BTreeMap::from_iter(imports);
+    assert!(imports[&"edge::client".to_owned()].contains("edge::exchange"));
+    // What remains after all modules without imports have gone is in a circle, or imports one.
+    while let Some(done) = imports.iter().find(|it| it.1.is_empty()).map(|it| *it.0) {
+        imports.remove(done);
+        for others in imports.values_mut() {
+            others.remove(done);
+        }
+    }
+    assert!(imports.is_empty(), "{imports:#?}");
 }
 
 /// Each crate says whether other programs may use it, and a library shows how.

@@ -148,23 +148,27 @@ impl MemoryBudget {
 
     /// Waits until a claim is granted or refused.
     pub(crate) fn reserve(&self, claim: Claim) -> impl Future<Output = Result<Reservation, Error>> {
-        // Few requests come here, and the futures of the others stay small.
-        Box::pin(self.reserve_until(claim, self.now() + QUEUE_TIMEOUT))
+        self.reserve_within(claim, QUEUE_TIMEOUT)
     }
 
     /// The same for a request that has waited before.
-    pub(crate) async fn reserve_until(
+    pub(crate) fn reserve_within(
         &self,
         claim: Claim,
-        deadline: Instant,
-    ) -> Result<Reservation, Error> {
+        limit: Duration,
+    ) -> impl Future<Output = Result<Reservation, Error>> {
+        // Few requests come here, and the futures of the others stay small.
+        Box::pin(self.wait_for(claim, limit))
+    }
+
+    async fn wait_for(&self, claim: Claim, limit: Duration) -> Result<Reservation, Error> {
         let (sender, mut decided) = oneshot::channel();
         let waiting = self.step(|state| {
             let ticket = state.machine.enqueue(claim);
             state.waiters.insert(ticket, sender);
             Waiting(self, ticket)
         });
-        let decision = match timeout(deadline.since(self.now()), &mut decided).await {
+        let decision = match timeout(limit, &mut decided).await {
             Ok(decision) => decision,
             Err(_) => {
                 self.step(|it| it.machine.expire(self.now(), waiting.1, can_allocate));
@@ -285,6 +289,10 @@ impl MemoryBudget {
 }
 
 impl Reservation {
+    pub(crate) fn is_for_body(&self) -> bool {
+        self.purpose == Purpose::Bodies
+    }
+
     /// Refuses the blocking query with this reservation, as soon as others need its memory.
     pub(crate) async fn shed(&self) -> Error {
         _ = self.budget.shedding().changed().await;

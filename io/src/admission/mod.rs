@@ -7,7 +7,7 @@ mod workers;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use self::budget::{MemoryBudget, Reservation};
-pub(crate) use self::costly::{CostlyReads, Permit};
+pub(crate) use self::costly::CostlyReads;
 pub(crate) use self::workers::wake_idle_worker;
 
 /// Locks a machine. A panic ends the process, so only tests can find a lock poisoned.

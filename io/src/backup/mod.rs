@@ -1,10 +1,11 @@
 //! Backups: the replicated state at one index, in a file that operators keep.
 //!
-//! [`archive`] has the format, and [`file`](mod@file) stores archives on disk. `edge::download` writes an archive
+//! [`archive`] has the format, and [`file`](mod@file) stores archives on disk. `downloads` writes an archive
 //! for an HTTP client, and `http::restore` reads one. [`tribune_state::restore`] decides what a restore
 //! changes.
 
 pub mod archive;
+pub(crate) mod downloads;
 pub mod file;
 
 use std::io;

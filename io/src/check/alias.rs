@@ -4,11 +4,11 @@ use bytes::Bytes;
 use serde_json::Value;
 use tribune_api::http::{Method, Request, Response};
 use tribune_base::secret::Secret;
-use tribune_core::Step;
 use tribune_local::{CheckOutcome, alias};
 use tribune_state::Check;
 
 use super::critical;
+use crate::edge::exchange::answer;
 use crate::handle::AgentHandle;
 
 /// Returns the worst status of a node and of its `service`, if that is not empty.
@@ -47,11 +47,7 @@ async fn read(
         node.bytes().fold(format!("/v1/{module}/node/"), |path, it| path + &format!("%{it:02x}"));
     let token = Some(token.borrowed()).filter(|it| !it.0.is_empty());
     let request = Request { token, ..Request::new(Method::Get, &path, "stale", Bytes::new()) };
-    let answer = agent.answer(&request, None, |step| {
-        let Step::Submit(call) = step else { unreachable!("{path} is a query") };
-        agent.submit(call)
-    });
-    let response = answer.await.map_or_else(Response::from, Response::from);
+    let response = answer(agent, &request, None).await.map_or_else(Response::from, Response::from);
     let rows = serde_json::from_slice(&response.body).ok().filter(|_| response.status == 200);
     rows.ok_or_else(|| String::from_utf8_lossy(&response.body).into_owned())
 }

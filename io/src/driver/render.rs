@@ -6,15 +6,15 @@ use std::task::{Context, Waker};
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::kv;
+use tribune_api::memory::Purpose;
 use tribune_api::plan::Query;
 use tribune_base::time::{Duration, Instant};
-use tribune_core::admission::CostKey;
+use tribune_core::admission::{Allowance, CostKey};
 use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
 
 use super::{Checks, Driver};
 use crate::disk::storage::Storage;
 use crate::disk::wal::Wal;
-use crate::edge::evaluator::Evaluator;
 use crate::handle::{Client, ToAgent};
 use crate::net::Net;
 
@@ -34,7 +34,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let is_short = matches!((&job.query, &*clients), (Query::Kv(kv::Query::One { .. }), [_]))
             && now.since(began) < OWN_TIME_MAX;
         let mut rendering = Box::pin(async move {
-            let (mut evaluator, mut at) = (Evaluator::new(&handle), (view, now));
+            let (budget, mut at) = (handle.budget(), (view, now));
+            let (mut allowance, mut reservation) = (Allowance::new(budget.max()), None);
             let (reads, key) =
                 (&handle.shared().edge.http_reads, CostKey::of_query(&job.query, &at.0));
             let (rendered, _permit) = loop {
@@ -42,7 +43,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 if key.is_some_and(|it| reads.is_costly(it)) {
                     // An old view keeps the rows that are replaced meanwhile.
                     drop(at);
-                    turn = evaluator.permit(key).await;
+                    turn = reads.permit(key, !allowance.has_waited()).await;
                     at = (handle.shared().view.load_full(), handle.now());
                     if clients.iter().all(|it| it.1.is_closed()) {
                         break (Rendered::Answer(Error::Overloaded.into()), None);
@@ -50,14 +51,22 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 let permit = jobs.acquire().await;
                 let start = handle.now();
-                let rendered = reads.measure(key, || job.run(&at.0, at.1, &evaluator));
+                let rendered =
+                    reads.measure(key, || job.run(&at.0, at.1, &allowance.limit(handle.answers())));
                 handle.meter().time(Timer::Render, handle.now().since(start));
-                if !evaluator.allowance.must_wait() {
+                if !allowance.must_wait() {
                     break (rendered, Some(permit));
                 }
-                drop((permit, turn));
-                if let Err(error) = evaluator.reserve().await {
-                    break (Rendered::Answer(error.into()), None);
+                drop((permit, turn, reservation.take()));
+                let granted = match allowance.next_claim(handle.now(), &at.0) {
+                    Some((claim, until)) => {
+                        budget.reserve_within(claim, until.since(handle.now())).await
+                    }
+                    None => Err(budget.refuse(Purpose::Answers)),
+                };
+                match granted {
+                    Ok(granted) => reservation = Some(granted),
+                    Err(error) => break (Rendered::Answer(error.into()), None),
                 }
                 at = (handle.shared().view.load_full(), handle.now());
             };
@@ -71,7 +80,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
             };
             let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
-            evaluator.pass_to(&mut answer);
+            // The answer takes over the reservation in which it was built.
+            if let Some(_reservation) = reservation {
+                budget.hold(&mut answer.response.body, None);
+            }
             answer_all(clients, &answer).await;
         });
         let _timers_of_edge = is_short.then(|| self.edge.enter());

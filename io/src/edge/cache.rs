@@ -46,19 +46,11 @@ struct Answer {
 }
 
 impl Answers for AnswerCache {
-    fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
-        self.evaluate_within(view, question, usize::MAX)
-            .unwrap_or_else(|| question.0.refusal(&view.snapshot))
-    }
-
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
         self.digest_within(view, question, usize::MAX).unwrap_or_default()
     }
-}
 
-impl AnswerCache {
-    /// As [`Query::evaluate_within`].
-    pub(crate) fn evaluate_within(
+    fn evaluate_within(
         &self,
         view: &View,
         question: Question<'_>,
@@ -86,12 +78,7 @@ impl AnswerCache {
 
     /// The hash is cached too, because thousands of clients may wait for a change of the same answer, and
     /// each of them needs it.
-    pub(crate) fn digest_within(
-        &self,
-        view: &View,
-        question: Question<'_>,
-        len_max: usize,
-    ) -> Option<u64> {
+    fn digest_within(&self, view: &View, question: Question<'_>, len_max: usize) -> Option<u64> {
         if let Some(digest) = self.lock(question.0).find(view, question).and_then(|it| it.digest) {
             return Some(digest);
         }
@@ -101,7 +88,9 @@ impl AnswerCache {
         }
         Some(digest)
     }
+}
 
+impl AnswerCache {
     fn lock(&self, query: &Query) -> MutexGuard<'_, Cached> {
         let cached = if query.depends_only_on_topic() { &self.by_topic } else { &self.others };
         // No code that could panic runs under the lock.

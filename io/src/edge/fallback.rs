@@ -1,34 +1,32 @@
 //! Runs a [`Store`] of last answers: asks the servers, and keeps its timeouts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tribune_api::http::Response;
 use tribune_base::time::Instant;
-use tribune_core::fallback::{Earlier, Key, Plan, Store, Terms, Verdict};
+use tribune_core::View;
+use tribune_core::fallback::{Key, Plan, Served, Store, StoreLookup, Verdict};
 
-use super::pieces::Streamed;
+use super::streamed::Streamed;
 use crate::admission::{MemoryBudget, lock};
 use crate::clock::Clock;
+use crate::http_server::Rest;
 
 /// The last answers for one protocol.
 #[derive(Debug)]
 pub(crate) struct Fallback<K> {
     store: Mutex<Store<K>>,
+    /// Whether the store is empty, for readers without the lock.
+    is_empty: AtomicBool,
     /// For each key that is being refreshed, a channel that closes afterwards.
     refreshes: Mutex<BTreeMap<K, watch::Sender<()>>>,
     budget: MemoryBudget,
     clock: Clock,
-}
-
-/// What a lookup has got.
-#[allow(clippy::large_enum_variant)] // A result exists only for a moment.
-pub(super) enum Served {
-    New(Streamed),
-    /// An earlier answer, and the response that it replaces.
-    Earlier(Earlier, Option<Response>),
 }
 
 /// The one request for a key that goes on after its client has got an earlier answer.
@@ -37,8 +35,8 @@ struct Refresh<K: Key>(Arc<Fallback<K>>, K);
 impl<K: Key + Send + Sync + 'static> Fallback<K> {
     /// A store that is the cache of this budget.
     pub(super) fn new(clock: Clock, budget: MemoryBudget) -> Arc<Self> {
-        let this =
-            Arc::new(Self { store: Mutex::default(), refreshes: Mutex::default(), budget, clock });
+        let (store, refreshes) = (Mutex::default(), Mutex::default());
+        let this = Arc::new(Self { store, is_empty: true.into(), refreshes, budget, clock });
         let weak = Arc::downgrade(&this);
         this.budget
             .set_cache(move |len| _ = weak.upgrade().map(|it| it.change(|it| it.shrink(len))));
@@ -46,16 +44,17 @@ impl<K: Key + Send + Sync + 'static> Fallback<K> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.store).memory_len() == 0
+        self.is_empty.load(Relaxed)
     }
 
-    pub(super) fn contains(&self, key: &K) -> bool {
-        lock(&self.store).contains(key)
+    pub(super) fn store(&self) -> MutexGuard<'_, Store<K>> {
+        lock(&self.store)
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Store<K>)) {
-        let store = &mut *lock(&self.store);
+        let store = &mut *self.store();
         change(store);
+        self.is_empty.store(store.memory_len() == 0, Relaxed);
         self.budget.set_cache_len(store.memory_len());
     }
 
@@ -64,65 +63,49 @@ impl<K: Key + Send + Sync + 'static> Fallback<K> {
         self.change(|it| it.record(key, asked, verdict, response, len_max));
     }
 
-    /// Returns an earlier answer, or the one that `ask` gets from the servers. The `terms` can change meanwhile.
-    pub(super) async fn answer<F>(
+    /// Runs a lookup. `ask` gets a new answer from the servers. Also returns the rest of its body.
+    pub(super) async fn serve(
         self: &Arc<Self>,
-        key: &K,
-        terms: impl Fn() -> Terms,
-        ask: impl FnOnce() -> F,
-    ) -> Served
-    where
-        F: Future<Output = (Verdict, Streamed)> + Send + 'static,
-    {
-        let began = self.clock.now();
-        let left = |limit| (began + limit).since(self.clock.now());
-        let repeat = || lock(&self.store).repeat(self.clock.now(), key, &terms());
+        lookup: &StoreLookup<K>,
+        view: &ArcSwap<View>,
+        ask: impl Future<Output = (Verdict, Streamed)> + Send + 'static,
+    ) -> (Served, Option<Rest>) {
         let limit = loop {
-            let refresh = lock(&self.refreshes).get(key).map(watch::Sender::subscribe);
-            let plan = lock(&self.store).plan(self.clock.now(), key, &terms(), refresh.is_some());
-            match plan {
-                Plan::Use(earlier) => return Served::Earlier(earlier, None),
-                Plan::Ask(limit) => break limit,
-                Plan::Join(limit) => {
-                    if let Some(mut refresh) = refresh
-                        && timeout(left(limit), refresh.changed()).await.is_err()
-                    {
-                        break Some(limit);
-                    }
-                }
+            let refresh = lock(&self.refreshes).get(&lookup.key).map(watch::Sender::subscribe);
+            let plan =
+                lookup.plan(&mut self.store(), &view.load(), self.clock.now(), refresh.is_some());
+            match (plan, refresh) {
+                (Plan::Use(earlier), _) => return (Served::Earlier(earlier, None), None),
+                (Plan::Ask(limit), _) => break limit,
+                (Plan::Join(limit), Some(mut it)) => _ = timeout(limit, it.changed()).await,
+                (Plan::Join(_), None) => unreachable!("a lookup joins only a refresh"),
             }
         };
-        if limit.is_some_and(|it| left(it).is_zero())
-            && let Some(earlier) = repeat()
-        {
-            return Served::Earlier(earlier, None);
-        }
-        let (refresh, asked, asking) = (self.begin_refresh(key), self.clock.now(), Box::pin(ask()));
-        let (this, own_key) = (Arc::clone(self), key.clone());
+        let (refresh, asked) = (self.begin_refresh(&lookup.key), self.clock.now());
+        let (this, key) = (Arc::clone(self), lookup.key.clone());
         let mut recording = Box::pin(async move {
-            let (verdict, new) = asking.await;
-            this.record(&own_key, asked, verdict, &new.response);
+            let (verdict, new) = ask.await;
+            this.record(&key, asked, verdict, &new.response);
             (verdict, new)
         });
-        let (verdict, new) = match limit {
+        let repeat = || lookup.on_timeout(&mut self.store(), &view.load(), self.clock.now());
+        let (verdict, Streamed { response, rest }) = match limit {
             None => recording.await,
-            Some(limit) => match timeout(left(limit), &mut recording).await {
+            Some(limit) => match timeout(limit, &mut recording).await {
                 Ok(recorded) => recorded,
                 Err(_) if let Some(earlier) = repeat() => {
                     if refresh.is_some() {
                         tokio::spawn(async move { drop((recording.await, refresh)) });
                     }
-                    return Served::Earlier(earlier, None);
+                    return (Served::Earlier(earlier, None), None);
                 }
                 Err(_) => recording.await,
             },
         };
-        let earlier =
-            lock(&self.store).replacement(self.clock.now(), key, &terms(), verdict, &new.response);
-        match earlier {
-            Some(earlier) => Served::Earlier(earlier, Some(new.response)),
-            None => Served::New(new),
-        }
+        let now = self.clock.now();
+        let served = lookup.on_response(&mut self.store(), &view.load(), now, verdict, response);
+        let rest = rest.filter(|_| matches!(served, Served::New(_)));
+        (served, rest)
     }
 
     fn begin_refresh(self: &Arc<Self>, key: &K) -> Option<Refresh<K>> {
@@ -145,19 +128,21 @@ async fn clients_share_a_refresh_and_its_late_answer_is_recorded() {
     use tokio::time::{Duration, sleep};
     use tribune_api::http::{Method, Request};
 
-    let view = tribune_core::View::new(tribune_api::plan::Context::new("dc1", "c1").into());
+    let view = View::new(tribune_api::plan::Context::new("dc1", "c1").into());
     let request = Request::new(Method::Get, "/v1/catalog/nodes", "cached", Default::default());
     let read = tribune_core::fallback::CachedRead::new(&request, "", &view).unwrap();
     let (key, terms) = read.terms().unwrap().unwrap();
-    let fallback = Fallback::new(Clock::simulated(), MemoryBudget::default());
+    let (clock, view) = (Clock::simulated(), ArcSwap::from_pointee(view));
+    let fallback = Fallback::new(clock, MemoryBudget::default());
     let get = async |millis, body: &'static str| {
         sleep(Duration::from_secs(4)).await;
-        let ask = move || async move {
+        let ask = async move {
             sleep(Duration::from_millis(millis)).await;
             (Verdict::Found, Response::text(200, body).into())
         };
-        match fallback.answer(&key, || terms, ask).await {
-            Served::New(it) => it.response.body,
+        let lookup = StoreLookup::new(key.clone(), terms, clock.now());
+        match fallback.serve(&lookup, &view, ask).await.0 {
+            Served::New(it) => it.body,
             Served::Earlier(it, _) => it.response.body,
         }
     };

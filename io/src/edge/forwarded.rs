@@ -9,28 +9,28 @@ use std::task::{Context, Waker};
 
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
+use tribune_api::endpoint::{Cost, Priority, Route};
 use tribune_api::error::Error;
 use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
-use tribune_api::query::RemoteQuery;
-use tribune_api::snapshot;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
-use tribune_core::admission::{Claim, CostKey};
+use tribune_core::admission::{Claim, Origin};
+use tribune_core::request::{Incoming, Requester};
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
-use tribune_core::{Answer, Attempt, Call, Pieces, Step, Tracking};
+use tribune_core::{Answer, Arrival, Pieces, Tracking};
 
+use super::dns::exchange::answer_forwarded;
+use super::dns::source::Settings;
+use super::protection::guard::guard;
+use super::streamed::Streamed;
+use super::{exchange, held, observation};
 use crate::admission::Reservation;
-use crate::edge::dns::{self, Settings};
-use crate::edge::execute::{execute, execute_counted};
-use crate::edge::pieces::Streamed;
-use crate::edge::protection::{Origin, guard};
-use crate::edge::{held, login};
 use crate::handle::AgentHandle;
 use crate::rpc::Responses;
 
@@ -48,6 +48,15 @@ pub(crate) struct ForwardedRequests {
     counts: BTreeMap<ServerId, usize>,
 }
 
+/// The agent that has forwarded a request.
+struct Sender {
+    id: ServerId,
+    peer: Peer,
+    /// How long it waits.
+    wait: Duration,
+    tracking: Option<Tracking>,
+}
+
 impl ForwardedRequests {
     pub(crate) fn new(agent: AgentHandle, dns: Settings, edge: Handle) -> Self {
         let (tasks, running, counts) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
@@ -59,7 +68,8 @@ impl ForwardedRequests {
     /// Answers a request of the agent `from`, which waits for `wait`. Call inside a runtime.
     pub(crate) fn start(
         &mut self,
-        (from, peer): (ServerId, Peer),
+        from: ServerId,
+        peer: Peer,
         id: IncomingId,
         wait: Duration,
         forward: Forward,
@@ -75,25 +85,26 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         let (request, tracking) = forward.request.detach();
-        let forward = Forward { request, ..forward };
-        let changes = forward.request.changes();
-        let may_refuse = !changes
-            && matches!(&forward.request, Request::Http(it) if !memory::is_essential(&it.path));
-        let may_be_costly = may_refuse
-            && matches!(&forward.request, Request::Http(it) if memory::may_be_costly(&it.as_request()));
-        // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
-        // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
-        let is_short_read = |it: &http::OwnedRequest| {
+        let (mut route, changes) = (Route::NONE, request.changes());
+        let (mut may_refuse, mut may_be_costly, mut is_short) = (false, false, false);
+        if let Request::Http(it) = &request {
+            route = it.route();
+            may_refuse = !changes && route.priority != Priority::Essential;
+            may_be_costly = route.may_be_costly(&it.as_request());
             // A request that may be repeated although its method changes something waits for a lock.
-            let may_wait = it.method.changes() || memory::may_wait(&it.path, &it.query);
-            !may_be_costly && !may_wait && !responses.has_backlog()
-        };
-        let is_cheap = matches!(&forward.request, Request::Http(it)
-            if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000 && (changes || is_short_read(it)));
+            let may_wait = it.method.changes() || route.may_block(&it.query);
+            let is_short_read = !may_be_costly && !may_wait && !responses.has_backlog();
+            // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
+            // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
+            is_short =
+                route.cost == Cost::Key && it.query.len() < 1_000 && (changes || is_short_read);
+        }
+        let forward = Forward { request, ..forward };
+        let sender = Sender { id: from, peer, wait, tracking };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let mut answer = Box::pin(async move {
             let answering = pin!(async {
-                let mut result = answer(&agent, &dns, from, &peer, forward, tracking, wait).await;
+                let mut result = answer(&agent, &dns, &sender, forward, route).await;
                 (reserve_copy(&agent, &mut result).await, result)
             });
             let lacks_thread =
@@ -110,10 +121,10 @@ impl ForwardedRequests {
         });
         // Most reads need no task. One that has to wait gets its waker when the task first runs.
         let at_once = &mut Context::from_waker(Waker::noop());
-        if is_cheap && !changes && answer.as_mut().poll(at_once).is_ready() {
+        if is_short && !changes && answer.as_mut().poll(at_once).is_ready() {
             return;
         }
-        let runtime = if is_cheap { &Handle::current() } else { &self.edge };
+        let runtime = if is_short { &Handle::current() } else { &self.edge };
         let task = self.tasks.spawn_on(answer, runtime);
         *self.counts.entry(from).or_default() += 1;
         self.running.insert(id, (from, task));
@@ -146,32 +157,34 @@ impl ForwardedRequests {
     }
 }
 
+impl Sender {
+    const fn requester(&self, recipient: Recipient) -> Requester {
+        Requester::Agent { recipient, wait: self.wait, tracking: self.tracking }
+    }
+}
+
 /// Answers a request, or returns an error if another agent should answer it.
 async fn answer(
     agent: &AgentHandle,
     dns: &Settings,
-    from: ServerId,
-    peer: &Peer,
+    sender: &Sender,
     forward: Forward,
-    tracking: Option<Tracking>,
-    wait: Duration,
+    route: Route,
 ) -> Result<Reply, RpcError> {
     forward.check(&agent.view())?;
-    let Forward { request, recipient } = forward;
+    let (Forward { request, recipient }, Sender { peer, tracking, .. }) = (forward, sender);
     let answer = match request {
-        Request::Http(request) if let Some(it) = tracking.filter(|it| it.is_inquiry()) => {
-            Box::pin(answer_inquiry(agent, &request.as_request(), &recipient, it, wait)).await
-        }
-        Request::Http(request) => {
-            answer_http(agent, from, &request.as_request(), &recipient, tracking.as_ref(), wait)
-                .await
-        }
+        Request::Http(it) => answer_http(agent, sender, &it.as_request(), route, recipient).await,
         Request::Tracked(_) => unreachable!("the tracking is detached"),
-        Request::Query(query) => Box::pin(answer_query(agent, &query, wait)).await,
+        Request::Query(query) => {
+            let (incoming, requester) = (Incoming::Query(query), sender.requester(recipient));
+            let mut exchange = Box::new(exchange::begin(agent, incoming, route, requester));
+            Box::pin(exchange::run(agent, &mut exchange, None)).await
+        }
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
         Request::Dns(question) => {
-            let response = Box::pin(dns::answer_forwarded(agent, dns, *question, &recipient)).await;
+            let response = Box::pin(answer_forwarded(agent, dns, *question, &recipient)).await;
             return Reply::to_forward(Ok(response));
         }
     };
@@ -183,32 +196,6 @@ async fn answer(
         Err(error) => Err(error),
     };
     if let Some(it) = tracking { it.to_forward(result) } else { Reply::to_forward(result) }
-}
-
-/// Finds out what became of a write. The rate limits and the audit log have had the write itself.
-async fn answer_inquiry(
-    agent: &AgentHandle,
-    request: &http::Request<'_>,
-    from: &Recipient,
-    tracking: Tracking,
-    wait: Duration,
-) -> Result<Answer, Error> {
-    let reserve = |claim| agent.budget().try_reserve(claim);
-    let _body = Claim::of_forwarded_body(request).map(reserve).transpose()?;
-    let mut attempt = Attempt::default();
-    loop {
-        let parsed = Claim::of_parsing(request).map(reserve).transpose()?;
-        let call =
-            agent.arrival(&agent.view(), Some(from)).inquiry(request, tracking, &mut attempt)?;
-        drop(parsed);
-        let reply = agent.submit_within(call, Some(wait)).await?;
-        let tribune_core::Reply::Restart(reason) = reply else {
-            let mut answer = Answer::from(reply);
-            attempt.finish(&mut answer.response);
-            return Ok(answer);
-        };
-        attempt.restart(reason);
-    }
 }
 
 /// Waits for the memory of the copy of a response that the connection sends. Without it, a read fails.
@@ -226,41 +213,32 @@ async fn reserve_copy(
 
 async fn answer_http(
     agent: &AgentHandle,
-    from: ServerId,
+    sender: &Sender,
     request: &http::Request<'_>,
-    recipient: &Recipient,
-    tracking: Option<&Tracking>,
-    wait: Duration,
+    route: Route,
+    recipient: Recipient,
 ) -> Result<Answer, Error> {
     let origin = match recipient {
-        Recipient::AnyServer => Origin::ClientAgent(from),
+        Recipient::AnyServer => Origin::ClientAgent(sender.id),
         Recipient::Datacenter(_) => Origin::OtherDatacenter,
         Recipient::Leader | Recipient::Agent(_) => Origin::Counted,
     };
     let fetch = Fetch::of(request);
-    let is_fetch = fetch.is_some();
+    let relayed = fetch.is_some().then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
     // The limits and the audit log have had the request for the whole list.
     if let Some(fetch) = fetch
         && let Some(response) = Box::pin(held::answer(agent, fetch)).await
     {
         return Ok(response.into());
     }
-    let claim = Claim::of_forwarded_body(request).filter(|_| request.path != snapshot::PATH);
-    let _body = claim.map(|it| agent.budget().try_reserve(it)).transpose()?;
-    let answer = pin!(agent.answer(request, Some((recipient, tracking)), |step| async move {
-        if let Step::Login(step) = &step {
-            return Box::pin(login::answer(agent, step, tracking.copied())).await;
-        }
-        if is_fetch && !matches!(step, Step::Submit(Call::Forward { .. })) {
-            return Err(Error::not_found("The server no longer holds this list"));
-        }
-        if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
-            agent.protection().admission.admit_forwarded(request)?;
-        }
-        execute_counted(agent, step, request, Some(wait)).await
-    }));
-    let relayed = is_fetch.then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
-    let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await?;
+    let (incoming, requester) = (Incoming::Http(request.clone()), sender.requester(recipient));
+    let exchange = &mut exchange::begin(agent, incoming, route, requester);
+    let answering = pin!(exchange::run(agent, exchange, None));
+    // They have also had the write that an inquiry is about.
+    if sender.tracking.is_some_and(Tracking::is_inquiry) {
+        return answering.await;
+    }
+    let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answering).await?;
     if held::is_long(&answer) && is_offered(request) {
         held::begin(agent, answer)
     } else {
@@ -273,29 +251,12 @@ async fn answer_report(
     peer: &Peer,
     token: Option<Digest>,
 ) -> Result<Answer, Error> {
-    let mut report = super::observation::report(agent).await?;
-    if !agent.arrival(&agent.view(), None).shows_problems(peer, token) {
+    let mut report = observation::report(agent).await?;
+    let (view, now, answers) = (&agent.view(), agent.now(), agent.answers());
+    if !(Arrival { from: None, view, now, answers }).shows_problems(peer, token) {
         report = report.without_problems();
     }
     Ok(Response { body: cbor::encode(&report), ..Response::empty(200) }.into())
-}
-
-async fn answer_query(
-    agent: &AgentHandle,
-    query: &RemoteQuery,
-    wait: Duration,
-) -> Result<Answer, Error> {
-    let (mut attempt, reads) = (Attempt::default(), &agent.shared().edge.http_reads);
-    let key = Some(CostKey::of(&cbor::encode(query), "of other datacenters"));
-    loop {
-        let permit = reads.permit(key, true).await;
-        let step =
-            reads.measure(key, || agent.arrival(&agent.view(), None).remote_query(query, &attempt));
-        drop(permit);
-        let reply = execute(agent, step, Some(wait)).await?;
-        let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
-        attempt.restart(reason);
-    }
 }
 
 /// Renders the whole body for an agent that does not fetch pieces. Stops once the body is too long to be forwarded.

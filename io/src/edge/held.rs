@@ -12,16 +12,9 @@ use tribune_base::id::Uuid;
 use tribune_core::admission::{CHECK_INTERVAL, Claim};
 use tribune_core::{Answer, Pieces};
 
+use super::state::HeldAnswer;
 use crate::admission::lock;
 use crate::handle::AgentHandle;
-
-/// What follows the first piece of an answer.
-#[derive(Clone, Debug)]
-pub(crate) enum Rest {
-    List(Pieces),
-    /// The whole body. Its cursors are offsets.
-    Body(Bytes),
-}
 
 /// Whether an answer is better sent in pieces. The other agent cannot refuse that to a write, so it gets less at once.
 pub(super) fn is_long(Answer { response, pieces }: &Answer) -> bool {
@@ -37,14 +30,18 @@ pub(super) fn begin(
     let (body, cursor, rest) = match pieces {
         Some(mut pieces) => {
             let body = pieces.next_rendered().unwrap_or_default();
-            (body, pieces.cursor().map(<[u8]>::to_vec), Rest::List(pieces.after(Bytes::new())))
+            (
+                body,
+                pieces.cursor().map(<[u8]>::to_vec),
+                HeldAnswer::List(pieces.after(Bytes::new())),
+            )
         }
         None => {
             let cursor = WRITTEN_LEN_MAX.to_string().into();
             (
                 response.body.slice(..WRITTEN_LEN_MAX),
                 Some(cursor),
-                Rest::Body(response.body.clone()),
+                HeldAnswer::Body(response.body.clone()),
             )
         }
     };
@@ -65,12 +62,12 @@ pub(super) async fn answer(agent: &AgentHandle, Fetch { list, after }: Fetch) ->
     let Some(after) = after else { return remove(agent, list).map(|_| Response::empty(200)) };
     let rest = lock(&agent.shared().edge.lists).get(agent.budget().now(), list)?.clone();
     let (body, cursor) = match rest {
-        Rest::List(pieces) => match agent.budget().reserve(PIECE).await {
+        HeldAnswer::List(pieces) => match agent.budget().reserve(PIECE).await {
             Ok(_reservation) => render(pieces.after(after)).await,
             Err(error) => return Some(error.into()),
         },
         // The end of a whole body returns more memory than its pieces take.
-        Rest::Body(body) => {
+        HeldAnswer::Body(body) => {
             let start = str::from_utf8(&after).ok()?.parse().ok().filter(|it| *it < body.len())?;
             let end = body.len().min(start + PIECE_LEN);
             (body.slice(start..end), (end < body.len()).then(|| end.to_string().into()))
@@ -104,7 +101,7 @@ async fn remove_when_abandoned(agent: AgentHandle, id: Uuid) {
 }
 
 /// Freeing the rows of a view can take long, so the caller does that without the lock.
-fn remove(agent: &AgentHandle, id: Uuid) -> Option<Rest> {
+fn remove(agent: &AgentHandle, id: Uuid) -> Option<HeldAnswer> {
     lock(&agent.shared().edge.lists).remove(id)
 }
 

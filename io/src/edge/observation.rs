@@ -3,10 +3,11 @@
 //! [`tribune_api::diagnosis`] decides what is a problem. This module only reads numbers and asks the servers.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
+use tribune_acl::Caller;
 use tribune_api::agent::{
     AgentCall, Counter, INTERVAL_SECS, MetricsCall, ProcessStats, Resources, Runtime, ServerMember,
     Stats, host_response,
@@ -27,7 +28,7 @@ use crate::observe::observer::machine;
 pub(crate) async fn answer(
     agent: &AgentHandle,
     call: &mut AgentCall,
-    token: Option<Digest>,
+    caller: &Caller,
 ) -> Result<Option<Response>, Error> {
     #[allow(clippy::wildcard_enum_match_arm)] // Most calls are about services and checks.
     let response = match call {
@@ -38,7 +39,15 @@ pub(crate) async fn answer(
             let (stats, process) = numbers(agent).await?;
             call.response(&stats, &process)
         }
-        AgentCall::Diagnose { pretty } => diagnose_for(agent, token).await?.response(*pretty),
+        AgentCall::Diagnose { pretty } => {
+            diagnose_for(agent, caller.token).await?.response(*pretty)
+        }
+        AgentCall::Xds { list, pretty } => {
+            match agent.shared().edge.xds.get().and_then(Weak::upgrade) {
+                Some(server) => server.list(*list, &caller.permissions, *pretty),
+                None => Response::json(200, "[]"),
+            }
+        }
         AgentCall::Host { pretty } => {
             let dir = agent.observer().lock().settings.data_dir.clone();
             let host = spawn_blocking(move || machine::describe(dir.as_deref())).await;

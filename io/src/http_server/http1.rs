@@ -4,21 +4,20 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::Poll;
 
-use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, Version, header};
-use hyper::body::{Frame, Incoming, SizeHint};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
-use tribune_api::error::Error;
 
 use super::escape::{Escaper as _, Http1Escaper};
-use super::socket::{PendingResponse, Socket};
-use super::{Body, Closing, Connection, Responding, head_len, refusal};
+use super::socket::Socket;
+use super::{Closing, Connection, Responding, head_len, refusal};
 use crate::net::Stream;
 
 pub(super) async fn serve(
@@ -45,11 +44,15 @@ async fn answer_all(
 ) -> hyper::Result<()> {
     let pending = Arc::clone(&socket.pending);
     let service = service_fn(|request: Request<Incoming>| {
-        let pending = pending.begin((settings.may_wait)(request.uri()));
         let responding = respond(settings, request);
+        let pending = pending.begin(responding.may_wait);
         async move {
-            let response = responding.await?;
-            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _pending: pending }))
+            // The response is pending until its body is dropped, which then drops this closure.
+            let keep_pending = move |error| {
+                let _pending = &pending;
+                error
+            };
+            Ok::<_, Infallible>(responding.response.await?.map(|it| it.map_err(keep_pending)))
         }
     });
     let mut connection = pin!(
@@ -90,8 +93,8 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding 
     if !is_long && version == Version::HTTP_11 {
         return responding;
     }
-    Box::pin(async move {
-        let mut response = responding.await?;
+    let response = Box::pin(async move {
+        let mut response = responding.response.await?;
         if is_long {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -100,33 +103,8 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding 
             *response.version_mut() = version;
         }
         Ok(response)
-    })
-}
-
-/// The body of a response, which is pending until its end.
-struct TrackedBody {
-    body: Body,
-    _pending: Weak<PendingResponse>,
-}
-
-impl hyper::body::Body for TrackedBody {
-    type Data = Bytes;
-    type Error = Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
+    });
+    Responding { response, ..responding }
 }
 
 /// The connection of a longer head ends after the response, because hyper would keep the buffer.

@@ -101,7 +101,7 @@ impl Streams {
         let mut open = OpenStream { reservation, _open: self.open.subscribe() };
         self.opened.notify_one();
         async move {
-            let response = responding.await?;
+            let response = responding.response.await?;
             // The budget has a longer body already. The streams that it refuses must make room for the others at once.
             let Body { first, rest } = response.body();
             let len = if rest.is_some() { STREAM_LEN } else { ANSWERED_LEN };

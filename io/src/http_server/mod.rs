@@ -17,7 +17,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -51,8 +51,6 @@ impl Default for Timeouts {
 pub(crate) struct Connection<'a> {
     /// Answers a request. The flag says that it is spare: it must not wait, because connections or memory are short.
     pub(crate) handler: &'a (dyn Fn(Request<Incoming>, bool) -> Responding + Sync),
-    /// Whether a request with this target may wait for long. Only such a request ends with the input of its client.
-    pub(crate) may_wait: fn(&Uri) -> bool,
     pub(crate) budget: &'a MemoryBudget,
     pub(crate) timeouts: Timeouts,
     pub(crate) head_len_max: usize,
@@ -65,8 +63,11 @@ pub(crate) struct Connection<'a> {
 }
 
 /// A request in progress. Dropping it cancels the request.
-pub(crate) type Responding =
-    Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+pub(crate) struct Responding {
+    pub(crate) response: Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>,
+    /// Whether it may wait for long. Only such a request ends with the input of its client.
+    pub(crate) may_wait: bool,
+}
 
 /// Is ready when a connection has to end after its current responses.
 type Closing<'a> = Pin<&'a mut (dyn Future<Output = ()> + Send)>;
@@ -146,7 +147,7 @@ pub(crate) fn refusal(status: StatusCode, text: impl Into<bytes::Bytes>) -> Resp
         set(header::RETRY_AFTER, "1");
     }
     set(header::CONNECTION, "close");
-    Box::pin(async { Ok(response) })
+    Responding { response: Box::pin(async { Ok(response) }), may_wait: false }
 }
 
 /// The length of the target and the headers of a request.

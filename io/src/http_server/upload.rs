@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use tokio::time::timeout;
+use tribune_api::endpoint::Body;
 use tribune_api::error::Error;
 use tribune_api::memory::Purpose;
 use tribune_base::time::Duration;
@@ -17,18 +18,19 @@ pub(crate) struct BodyLimit {
     pub(crate) setting: &'static str,
 }
 
-/// Reads the body of a request for `path`. A long one comes with its reservation.
+/// Reads the body of a request, which has this `format`. A long one comes with its reservation.
 pub(crate) async fn read_body(
     body: &mut Incoming,
-    path: &str,
-    BodyLimit { max, setting }: BodyLimit,
+    format: Body,
+    limit: BodyLimit,
     budget: &MemoryBudget,
 ) -> Result<(Bytes, Option<Reservation>), Error> {
+    let BodyLimit { max, setting } = limit;
     let checked = |len| {
         if max < len { Err(Error::BodyTooLarge { len, max, setting }) } else { Ok(len as usize) }
     };
     let announced = checked(body.size_hint().lower())?;
-    let mut reservation = match Claim::of_body(path, announced) {
+    let mut reservation = match Claim::for_body(format, announced) {
         Some(claim) => Some(budget.reserve(claim).await?),
         None => None,
     };
@@ -40,7 +42,7 @@ pub(crate) async fn read_body(
             let data = frame.into_data().unwrap_or_default();
             let len = checked((bytes.len() + data.len()) as u64)?;
             if announced < len
-                && let Some(claim) = Claim::of_body(path, len)
+                && let Some(claim) = Claim::for_body(format, len)
             {
                 let reservation =
                     reservation.get_or_insert_with(|| budget.record(Purpose::Bodies, 0));

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tribune_api::agent::{Counter, Distribution, Measures, ProcessStats, Timer};
-use tribune_api::endpoint;
+use tribune_api::endpoint::{self, Route};
 use tribune_api::http::Method;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -110,8 +110,8 @@ impl Meter {
     }
 
     /// Adds the duration of an HTTP request, if it has an endpoint.
-    pub fn request(&self, method: Method, path: &str, duration: Duration) {
-        if let Some(number) = endpoint::number(method, path) {
+    pub(crate) fn time_request(&self, route: &Route, method: Method, duration: Duration) {
+        if let Some(number) = route.number(method) {
             self.requests[number].get_or_init(Times::new).add(duration, 1);
         }
     }
@@ -313,8 +313,16 @@ fn an_interval_contains_only_the_events_since_the_previous_interval() {
         for _ in 0..times {
             meter.count(Counter::RaftApply, 2);
             meter.time(Timer::KvsApply, Duration::from_millis(3));
-            meter.request(Method::Get, "/v1/kv/a/b", Duration::from_millis(1));
-            meter.request(Method::Get, "/none", Duration::from_millis(1));
+            meter.time_request(
+                &Route::of(Method::Get, "/v1/kv/a/b"),
+                Method::Get,
+                Duration::from_millis(1),
+            );
+            meter.time_request(
+                &Route::of(Method::Get, "/none"),
+                Method::Get,
+                Duration::from_millis(1),
+            );
         }
     };
     let counts = |it: &Measures| {

@@ -7,7 +7,7 @@ use tribune_base::time::Duration;
 use tribune_core::View;
 use tribune_core::admission::CostKey;
 
-use super::Source;
+use super::source::Source;
 use super::wire::first_question;
 use crate::admission::CostlyReads;
 

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -25,8 +24,10 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use super::recursor_health::RecursorHealth;
-use super::wire::{HEADER_LEN, first_question, len_max, rcode, write_name};
-use super::{ReceivedQuestion, Source, Transport};
+use super::wire::{
+    HEADER_LEN, ReceivedQuestion, Transport, encode, first_question, len_max, rcode, refuse,
+    write_name,
+};
 use crate::entropy;
 use crate::net;
 
@@ -62,22 +63,22 @@ struct InProgress<'a> {
 
 /// Returns the final response to `question`. `response` is the one from the catalog. A response of a recursor
 /// may replace it or add records to it.
-pub(super) async fn complete<S: Source>(
-    source: &Arc<S>,
+pub(super) async fn complete(
+    recursion: Option<&Arc<Recursion>>,
     question: &ReceivedQuestion,
+    config: &Arc<Config>,
     response: Bytes,
 ) -> Bytes {
-    let config = source.config();
-    let Some(recursion) = source.recursion() else { return response };
+    let Some(recursion) = recursion else { return response };
     if config.recursors.addrs.is_empty() || response.len() < HEADER_LEN {
         return response;
     }
     let Ok(request) = Message::from_vec(&question.packet) else { return response };
     let unknown = response[2] & AUTHORITATIVE == 0;
-    let mut response = if is_for_recursors(&request, unknown, &config) {
-        recursion.forward(question, &request, &config).await
+    let mut response = if is_for_recursors(&request, unknown, config) {
+        recursion.forward(question, &request, config).await
     } else {
-        let extended = recursion.add_addresses(question, &request, &config, &response).await;
+        let extended = recursion.add_addresses(question, &request, config, &response).await;
         extended.unwrap_or_else(|| response.into())
     };
     response[3] |= RECURSION_AVAILABLE;
@@ -86,10 +87,10 @@ pub(super) async fn complete<S: Source>(
 
 /// Returns the response to `question` if no server has answered it. The response is authoritative unless
 /// recursors may know the name.
-pub(super) fn failure(source: &impl Source, question: &ReceivedQuestion) -> Bytes {
-    let mut response = question.refuse(Rcode::ServFail).to_vec();
+pub(super) fn failure(question: &ReceivedQuestion, config: &Config) -> Bytes {
+    let mut response = refuse(&question.packet, Rcode::ServFail);
     if let (Ok(request), Some(flags)) = (Message::from_vec(&question.packet), response.get_mut(2))
-        && !is_for_recursors(&request, true, &source.config())
+        && !is_for_recursors(&request, true, config)
     {
         *flags |= AUTHORITATIVE;
     }
@@ -132,7 +133,7 @@ impl Recursion {
         request: &Message,
         config: &Config,
     ) -> Vec<u8> {
-        let failed = || question.refuse(Rcode::ServFail).into();
+        let failed = || refuse(&question.packet, Rcode::ServFail);
         if self.is_own(question) {
             debug!("this agent is configured as its own recursor");
             return failed();
@@ -389,16 +390,6 @@ fn hosts(message: &Message, config: &Config) -> Vec<Name> {
         }
     }
     hosts
-}
-
-pub(super) fn encode(message: &Message, config: &Config) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut encoder = BinEncoder::new(&mut bytes);
-    if config.disable_compression {
-        encoder.set_name_encoding(NameEncoding::Uncompressed);
-    }
-    message.emit(&mut encoder).ok()?;
-    Some(bytes)
 }
 
 /// Returns whether `response` belongs to the question in `packet`. An error response may omit the question.

@@ -6,7 +6,8 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tribune_api::dns::Recursors;
 use tribune_base::time::Duration;
 
-use super::{Recursion, Transport};
+use super::recursor::Recursion;
+use super::wire::Transport;
 
 /// Returns at least one target of `name`, as `host:port`.
 ///

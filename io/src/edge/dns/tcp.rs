@@ -14,8 +14,11 @@ use tracing::debug;
 use tribune_base::rng::Rng;
 
 use super::costly::Cost;
+use super::exchange::{Evaluated, resolve};
 use super::recursor::failure;
-use super::{ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at};
+use super::responder::Responder;
+use super::source::Source;
+use super::wire::{ReceivedQuestion, Transport, caller_at};
 use crate::accept::Acceptor;
 use crate::limit::{Connections, SPARE_IDLE_MAX};
 use crate::net::{Listener, Stream};
@@ -113,16 +116,14 @@ async fn answer<S: Source>(
         Some(false) => return responses.truncate(start),
         None => {
             responses.truncate(start);
-            return append(&failure(&*source, &question()), responses);
+            return append(&failure(&question(), &source.config()), responses);
         }
     }
-    if let Some(elsewhere) = responder.elsewhere() {
+    if let elsewhere @ Some(_) = responder.elsewhere() {
         let question = question();
-        let fallback = Bytes::copy_from_slice(&responses[start + 2..]);
+        let first = Evaluated { body: Bytes::copy_from_slice(&responses[start + 2..]), elsewhere };
         responses.truncate(start);
-        in_progress.spawn(async move {
-            ask_elsewhere(&source, &question, elsewhere, fallback).await.body
-        });
+        in_progress.spawn(async move { resolve(&*source, &question, first).await.body });
         return;
     }
     let len =

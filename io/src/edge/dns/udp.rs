@@ -10,13 +10,13 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tracing::debug;
 use tribune_api::agent::Timer;
-use tribune_api::dns::Elsewhere;
 use tribune_core::admission::SLOW_READ;
 
 use super::costly::Cost;
-use super::{
-    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, answer, ask_elsewhere, caller_at,
-};
+use super::exchange::{Evaluated, evaluate, resolve};
+use super::responder::Responder;
+use super::source::Source;
+use super::wire::{ReceivedQuestion, Transport, caller_at};
 use crate::handle::AgentHandle;
 pub(super) use socket::Socket;
 pub use socket::Wildcard;
@@ -51,7 +51,7 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
             response.clear();
             let mut answer_later = |begun| {
                 let question = ReceivedQuestion::new(packet, Transport::Udp, from);
-                spawn_answer(&mut tasks, &source, (Arc::clone(&socket), asked), question, begun);
+                spawn_answer(&mut tasks, &source, Arc::clone(&socket), asked, question, begun);
             };
             let cost = if measures { Cost::of(&*source, packet) } else { Cost::UNKNOWN };
             if cost.is_high() {
@@ -62,7 +62,12 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
                 || responder.respond(packet, Transport::Udp, &caller_at(from), None, response);
             match (cost.measure(compute), responder.elsewhere()) {
                 (false, _) => {}
-                (true, Some(it)) => answer_later(Some((it, Bytes::copy_from_slice(response)))),
+                (true, elsewhere @ Some(_)) => {
+                    answer_later(Some(Evaluated {
+                        body: Bytes::copy_from_slice(response),
+                        elsewhere,
+                    }));
+                }
                 (true, None) => (*to, ready) = (from, ready + 1),
             }
         }
@@ -81,9 +86,10 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
 fn spawn_answer<U: Socket, S: Source>(
     tasks: &mut JoinSet<()>,
     source: &Arc<S>,
-    (socket, asked): (Arc<U>, Asked),
+    socket: Arc<U>,
+    asked: Asked,
     question: ReceivedQuestion,
-    begun: Option<(Elsewhere, Bytes)>,
+    begun: Option<Evaluated>,
 ) {
     // Costly questions leave room for the others.
     if FORWARDS_MAX / if begun.is_some() { 1 } else { 2 } <= tasks.len() {
@@ -91,10 +97,11 @@ fn spawn_answer<U: Socket, S: Source>(
     }
     let source = Arc::clone(source);
     tasks.spawn(async move {
-        let response = match begun {
-            Some((it, fallback)) => ask_elsewhere(&source, &question, it, fallback).await.body,
-            None => answer(&source, &question).await.body,
+        let first = match begun {
+            Some(first) => first,
+            None => evaluate(&source, &question, None).await,
         };
+        let response = resolve(&*source, &question, first).await.body;
         if !response.is_empty() {
             send_all(&*socket, &[(response.into(), question.from)], asked).await;
         }
@@ -120,6 +127,10 @@ async fn send_all<U: Socket>(socket: &U, mut responses: &[(Vec<u8>, SocketAddr)]
         responses = &responses[sent.unwrap_or(1).max(1)..];
     }
 }
+
+/// The maximum number of questions from one UDP socket that wait for other agents or recursors. The server
+/// drops further ones.
+const FORWARDS_MAX: usize = 1_024;
 
 /// The maximum length of a question. The end of a longer packet is lost, and the rest is rejected as
 /// malformed.

@@ -2,23 +2,22 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
 
-use hickory_proto::op::{Edns, Message, Query};
+use bytes::Bytes;
+use hickory_proto::op::{Edns, Message};
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RData};
+use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
 use tribune_api::dns::{
-    self, Answer, Config, Destination, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
+    self, Answer, Config, Destination, ForwardedQuestion, Owner, Question, Rcode, RecordData,
+    RecordKind,
 };
-use tribune_api::query::{QuerySource, Rows};
-use tribune_base::rng::Rng;
+use tribune_api::query::QuerySource;
 use tribune_core::View;
 use tribune_core::request::dns::{AnswerKey, Attempt};
 
 use super::encode::{Header, Names, Section, Writer};
-use super::recursor::encode;
-use super::{ReceivedQuestion, Source};
 
 /// The transport of a question and its response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -29,104 +28,37 @@ pub enum Transport {
     Tcp,
 }
 
-/// Answers packets one at a time, and reuses its buffers.
-#[derive(Debug)]
-pub struct Responder<S> {
-    source: Arc<S>,
-    rng: Rng,
-    /// The name in the question, as text.
-    name: String,
-    /// Where to find the answer to the last question, if the catalog of this datacenter does not have it.
-    elsewhere: Option<Elsewhere>,
-    names: Names,
+/// A question from a client.
+#[derive(Clone, Debug)]
+pub(super) struct ReceivedQuestion {
+    pub(super) packet: Bytes,
+    pub(super) transport: Transport,
+    pub(super) from: SocketAddr,
 }
 
-impl<S: Source> Responder<S> {
-    /// Returns a responder for the data of `source`. `seed` determines the random order of records.
-    pub fn new(source: Arc<S>, seed: u64) -> Self {
-        let (name, names) = (String::new(), Names::default());
-        Self { source, rng: Rng::new(seed), name, elsewhere: None, names }
+impl ReceivedQuestion {
+    pub(super) fn new(packet: &[u8], transport: Transport, from: SocketAddr) -> Self {
+        Self { packet: Bytes::copy_from_slice(packet), transport, from }
     }
 
-    /// Takes the location of the answer to the last question, if this datacenter does not have the answer. If
-    /// that location does not have it either, send the response that [`respond`](Self::respond) has written.
-    pub fn elsewhere(&mut self) -> Option<Elsewhere> {
-        self.elsewhere.take()
-    }
-
-    /// Returns the source of the answers.
-    pub(super) fn source(&self) -> &Arc<S> {
-        &self.source
-    }
-
-    /// Appends the response to `packet`, which `caller` has sent, to `response`. `found` contains the results
-    /// from other datacenters, if they were asked.
-    ///
-    /// Returns false, without a response, if `packet` is not a request. Otherwise two servers could answer
-    /// each other's responses without end.
-    pub fn respond(
-        &mut self,
-        packet: &[u8],
-        transport: Transport,
-        caller: &QuerySource,
-        found: Option<&Rows>,
-        response: &mut Vec<u8>,
-    ) -> bool {
-        let Some(header) = request_header(packet) else { return false };
-        let refuse = |rcode: Rcode, names: &mut Names, response: &mut Vec<u8>| {
-            let writer = Writer::new(response, names, true);
-            writer.finish(Header { rcode: rcode as u8, ..header });
-            true
-        };
-        if header.opcode != 0 {
-            return refuse(Rcode::NotImp, &mut self.names, response);
+    /// Returns the question for another agent, which answers it with these settings. It has no token yet.
+    pub(super) fn forwarded(&self, config: &Config) -> ForwardedQuestion {
+        let client_datacenter = config.client_datacenter.as_ref().unwrap_or(&config.datacenter);
+        ForwardedQuestion {
+            packet: self.packet.clone(),
+            tcp: self.transport == Transport::Tcp,
+            client: self.from.ip(),
+            node: config.node.clone(),
+            zone: Config { client_datacenter: Some(client_datacenter.clone()), ..config.clone() },
+            translate_wan_addrs: config.translate_wan_addrs,
+            token: None,
         }
-        let Ok(message) = Message::from_vec(packet) else {
-            return refuse(Rcode::FormErr, &mut self.names, response);
-        };
-        let [query] = message.queries.as_slice() else {
-            return refuse(Rcode::FormErr, &mut self.names, response);
-        };
-        let config = self.source.config();
-        let client = Client::new(transport, message.edns.as_ref());
-        let mut answer = self.answer(query, &client, caller, found, &config);
-        let has_recursors = !config.recursors.addrs.is_empty();
-        // The original leaves unknown addresses to recursors. In these responses, it sets the RA flag even if
-        // it has no recursor. This server does the same.
-        let needs_recursor = answer.elsewhere == Some(Elsewhere::Recursor);
-        let recursion_available =
-            has_recursors || needs_recursor && answer.rcode == Rcode::ServFail;
-        self.elsewhere = answer.elsewhere.take().filter(|_| has_recursors || !needs_recursor);
-
-        let mut writer = Writer::new(response, &mut self.names, !config.disable_compression);
-        writer.question(query, &self.name);
-        let header = Header { recursion_available, ..header };
-        write(writer, header, &answer, &client, &config);
-        true
     }
+}
 
-    fn answer(
-        &mut self,
-        query: &Query,
-        client: &Client,
-        caller: &QuerySource,
-        found: Option<&Rows>,
-        config: &Config,
-    ) -> Answer {
-        write_name(query.name(), &mut self.name);
-        if client.version_unknown {
-            // The OPT record has the response code for this error.
-            return Answer::default();
-        }
-        if !matches!(query.query_class().into(), CLASS_IN | CLASS_ANY) {
-            return Answer { rcode: Rcode::Refused, ..Answer::default() };
-        }
-        let kind = kind(query.query_type().into());
-        let answers_max = client.answers_max(kind, config);
-        let query_source = &client.caller(caller);
-        let question = Question { name: &self.name, kind, answers_max, query_source, found };
-        self.source.answer(&question, config, &mut self.rng)
-    }
+/// Returns the client at the address `from`. Its agent is unknown.
+pub(super) fn caller_at(from: SocketAddr) -> QuerySource {
+    QuerySource { ip: Some(from.ip().to_canonical()), ..QuerySource::default() }
 }
 
 /// Returns an error response to `packet`, or nothing if `packet` is not a request.
@@ -152,17 +84,19 @@ pub(super) fn refuse(packet: &[u8], rcode: Rcode) -> Vec<u8> {
 
 /// Returns the key of the responses that suit a question, once they are [`adapted`].
 pub(super) fn answer_key(
-    ReceivedQuestion { packet, transport, .. }: &ReceivedQuestion,
-    agent: (&Attempt, &View),
+    received: &ReceivedQuestion,
+    attempt: &Attempt,
+    view: &View,
     config: &Config,
 ) -> Option<AnswerKey> {
+    let ReceivedQuestion { packet, transport, .. } = received;
     with_question(packet, |message, question| {
         let (spelled, kind_and_class) = first_question(packet)?;
         let client = Client::new(*transport, message.edns.as_ref());
         let subnet = client.edns.as_ref().and_then(|it| it.subnet.as_deref()).unwrap_or_default();
         let form = [&spelled.to_ascii_lowercase(), kind_and_class, subnet].concat();
         let format = u32::from(client.edns.is_some()) << 16 | client.len_max as u32;
-        Some(AnswerKey::new(agent, question, config, form).with_format(format))
+        Some(AnswerKey::new((attempt, view), question, config, form).with_format(format))
     })
 }
 
@@ -188,7 +122,8 @@ pub(super) fn with_question<T>(
 /// Returns the response to an earlier question as one to this question: with its id, flags, spelling and EDNS, and with the
 /// records that fit and are not `withdrawn`. `None`: all are withdrawn, and only servers know whether the name has others.
 pub(super) fn adapted(
-    (response, withdrawn): (&[u8], &BTreeSet<&Destination>),
+    response: &[u8],
+    withdrawn: &BTreeSet<&Destination>,
     question: &ReceivedQuestion,
     config: &Config,
 ) -> Option<Vec<u8>> {
@@ -223,6 +158,16 @@ pub(super) fn adapted(
         drop_unused_hosts(&mut message);
         message.metadata.truncation |= config.enable_truncate || count == 0;
     }
+}
+
+pub(super) fn encode(message: &Message, config: &Config) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut encoder = BinEncoder::new(&mut bytes);
+    if config.disable_compression {
+        encoder.set_name_encoding(NameEncoding::Uncompressed);
+    }
+    message.emit(&mut encoder).ok()?;
+    Some(bytes)
 }
 
 /// Returns whether a response had room for another instance, so that it omits none.
@@ -292,14 +237,14 @@ pub(super) fn len_max(transport: Transport, request: &Message) -> usize {
 
 /// The properties of a client that determine the form of its response.
 #[derive(Debug)]
-struct Client {
+pub(super) struct Client {
     transport: Transport,
     /// The maximum length of a message to the client.
     len_max: usize,
     /// The EDNS parameters of the request (RFC 6891), if it has any.
     edns: Option<ClientEdns>,
     /// Whether the request has an EDNS version that this server does not support.
-    version_unknown: bool,
+    pub(super) version_unknown: bool,
 }
 
 #[derive(Debug)]
@@ -313,7 +258,7 @@ struct ClientEdns {
 }
 
 impl Client {
-    fn new(transport: Transport, edns: Option<&Edns>) -> Self {
+    pub(super) fn new(transport: Transport, edns: Option<&Edns>) -> Self {
         let version_unknown = edns.is_some_and(|it| it.version() != 0);
         let edns = edns.map(|it| ClientEdns {
             len_max: it.max_payload().clamp(UDP_LEN, UDP_LEN_MAX),
@@ -330,7 +275,7 @@ impl Client {
 
     /// Returns `caller` with the address of the original client, if a resolver has sent it in a client subnet
     /// option.
-    fn caller<'a>(&self, caller: &'a QuerySource) -> Cow<'a, QuerySource> {
+    pub(super) fn caller<'a>(&self, caller: &'a QuerySource) -> Cow<'a, QuerySource> {
         match self.edns.as_ref().and_then(|it| it.addr) {
             Some(ip) => Cow::Owned(QuerySource { ip: Some(ip), ..caller.clone() }),
             None => Cow::Borrowed(caller),
@@ -343,7 +288,7 @@ impl Client {
     }
 
     /// Returns the maximum number of records to select. Encoding may omit some of them to limit the length.
-    fn answers_max(&self, kind: RecordKind, config: &Config) -> usize {
+    pub(super) fn answers_max(&self, kind: RecordKind, config: &Config) -> usize {
         match (self.transport, kind) {
             _ if self.gets_few_records() => match config.udp_answer_limit {
                 0 => UDP_ANSWERS_MAX,
@@ -369,7 +314,7 @@ impl Client {
 /// Omitted additional records do not set the truncation bit, because they are optional (RFC 2181, section 9).
 /// The limit of [`Client::gets_few_records`] does not set it either, because every client would then repeat
 /// its question over TCP.
-fn write(
+pub(super) fn write(
     mut writer: Writer<'_>,
     header: Header,
     answer: &Answer,
@@ -475,7 +420,7 @@ const fn address_len(record: &dns::Record, compress: bool) -> usize {
 }
 
 /// Returns the header for the response to `packet`, or `None` if `packet` is not a request.
-fn request_header(packet: &[u8]) -> Option<Header> {
+pub(super) fn request_header(packet: &[u8]) -> Option<Header> {
     let [id_high, id_low, high, low, ..] = *packet.first_chunk::<12>()?;
     let is_response = high & 0x80 != 0;
     (!is_response).then_some(Header {
@@ -513,7 +458,7 @@ fn subnet_addr(option: &EdnsOption) -> Option<IpAddr> {
     Some(subnet.addr())
 }
 
-const fn kind(number: u16) -> RecordKind {
+pub(super) const fn kind(number: u16) -> RecordKind {
     match number {
         1 => RecordKind::A,
         2 => RecordKind::Ns,
@@ -559,6 +504,3 @@ const OPT_LEN: usize = 11;
 /// The upper bits of the response code 16, which reports an unknown EDNS version (RFC 6891, section
 /// 9). The lower bits are zero.
 const BADVERS_HIGH: u8 = 1;
-
-const CLASS_IN: u16 = 1;
-const CLASS_ANY: u16 = 255;

@@ -4,17 +4,18 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
-use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
+use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_base::time::Duration;
 use tribune_core::admission::Claim;
 
-use super::{Api, HEAD_LEN, handle};
+use super::handler::handle;
 use crate::accept::Acceptor;
 use crate::admission::Reservation;
+use crate::edge::api::{Api, HEAD_LEN};
 use crate::http_server::{Connection, refusal};
 use crate::limit::{Admitted, Refusal};
 use crate::net::{Listener, Stream};
@@ -80,7 +81,6 @@ pub(super) async fn serve(
     };
     let connection = Connection {
         handler,
-        may_wait,
         budget: api.agent.budget(),
         timeouts: api.timeouts,
         head_len_max: api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end()),
@@ -91,13 +91,6 @@ pub(super) async fn serve(
     if let Err(error) = connection.serve(stream).await {
         debug!(%from, ?error, "an HTTP connection failed");
     }
-}
-
-/// Whether a target looks like that of a blocking query, a stream, or a request in the queue of a lock.
-fn may_wait(target: &Uri) -> bool {
-    let query = target.query().unwrap_or_default();
-    memory::may_wait(target.path(), query)
-        || query.contains("acquire=") && (query.contains("wait=") || query.contains("queue="))
 }
 
 /// The place of a connection, and the reservation for its buffers of TLS.

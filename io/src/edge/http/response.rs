@@ -8,18 +8,18 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tribune_acl::Access;
 use tribune_api::http::{Content, Effective, Method, ReadMeta, Response};
 
-use super::Api;
 use super::head::{Field, Head};
-use crate::edge::pieces::Streamed;
+use crate::edge::api::Api;
+use crate::edge::streamed::Streamed;
 use crate::http_server::{Body, accepts_gzip};
 
 pub(super) fn of(
-    Streamed { response, rest }: Streamed,
+    answer: Streamed,
     head: &Head,
     headers: HeaderMap,
     api: &Api,
 ) -> http::Response<Body> {
-    let mut headers = Headers(headers);
+    let (Streamed { response, rest }, mut headers) = (answer, Headers(headers));
     headers.describe(&response);
     // nginx holds a piece back until its buffer is full. That suits a long list, but not changes, the log or metrics.
     if response.content == Content::Events || rest.is_some() && response.meta.is_none() {

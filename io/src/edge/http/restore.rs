@@ -19,9 +19,9 @@ use tribune_api::http::{Request, Response};
 use tribune_api::snapshot::{Upload, UploadAction};
 use tribune_core::admission::BODY_TIMEOUT;
 
-use super::Api;
 use crate::backup::archive::{self, Meta};
-use crate::edge::dispatch::answer;
+use crate::edge::api::Api;
+use crate::edge::exchange::answer;
 use crate::http_server::discard_body;
 
 /// Restores the backup in `body`. `request` has the parameters and the token of the client.
@@ -35,7 +35,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                let answer = answer(&request.as_request(), api).await;
+                let answer = answer(&api.agent, &request.as_request(), Some(api)).await;
                 upload.on_response(answer.map_or_else(Response::from, Response::from))
             }
             UploadAction::Read => {

@@ -4,13 +4,16 @@ mod http2;
 mod pieces;
 mod protocol;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tribune_api::memory::CONNECTION_LEN;
+use tribune_api::http::Response;
+use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_api::plan::Context;
 use tribune_base::id::Index;
 use tribune_core::admission::BODY_TIMEOUT;
@@ -21,8 +24,11 @@ use super::listener::serve;
 use super::*;
 use crate::admission::MemoryBudget;
 use crate::clock::Clock;
+use crate::edge::protection;
 use crate::entropy::Ids;
+use crate::handle::AgentHandle;
 use crate::handle::ToAgent;
+use crate::limit::Connections;
 
 /// Returns a connection to an agent with an empty store.
 fn connect() -> DuplexStream {

@@ -6,20 +6,21 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use tribune_api::endpoint::Kind;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
 use tribune_api::ui::{self, Session, SignOn, Submission, Task};
 use tribune_base::secret::Secret;
 use tribune_core::Answer;
+use tribune_core::admission::Origin;
 
-use super::Api;
 use super::head::{Field, Head};
-use crate::edge::dispatch;
-use crate::edge::protection::{Origin, guard};
+use crate::edge::api::Api;
+use crate::edge::exchange;
+use crate::edge::protection::guard::guard;
 
-/// Returns the token with which the user has signed in. It is valid only below `/ui/`.
+/// Returns the token with which the user has signed in. It is valid only in the web interface.
 pub(super) fn token(path: &str, head: &Head, body: &[u8], api: &Api) -> Option<Secret> {
-    path.strip_prefix("/ui/")?;
     session(&api.agent.view().context.datacenter, head).token(path, body)
 }
 
@@ -28,22 +29,28 @@ fn session<'a>(datacenter: &'a str, head: &'a Head) -> Session<'a> {
 }
 
 /// Answers a request below `/ui/`. Every error becomes a page.
-pub(super) async fn answer(request: &Request<'_>, head: &Head, api: &Arc<Api>) -> Answer {
+pub(super) async fn answer(
+    request: &Request<'_>,
+    kind: Kind,
+    head: &Head,
+    api: &Arc<Api>,
+) -> Answer {
     let (context, sender) = (Arc::clone(&api.agent.view().context), head.sender());
     let session = session(&context.datacenter, head);
-    let mut response = if let Err(error) = api.admission().admit_form(request, &sender) {
-        error.into()
-    } else if Session::handles(request.path) {
-        let mut response = sign_in(&session, request, head, api).await;
-        if let Some(list) = Session::list_providers(&response) {
-            session.offer_providers(request, &call(&list, api).await, &mut response);
-        }
-        response
-    } else if request.method == Method::Post {
-        form(request, api).await.unwrap_or_else(Response::from)
-    } else {
-        page(request, api).await
-    };
+    let mut response =
+        if let Err(error) = api.agent.protection().admission.admit_form(request, &sender) {
+            error.into()
+        } else if kind != Kind::Page {
+            let mut response = sign_in(&session, request, head, api).await;
+            if let Some(list) = Session::list_providers(&response) {
+                session.offer_providers(request, &call(&list, api).await, &mut response);
+            }
+            response
+        } else if request.method == Method::Post {
+            form(request, api).await.unwrap_or_else(Response::from)
+        } else {
+            page(request, api).await
+        };
     response = ui::explain(request, &context, response);
     session.personalise(request, &mut response);
     // This may be a copy of the page that was counted.
@@ -110,8 +117,8 @@ async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
     while let Some(request) = task.poll_request() {
         let request = Request { remote, ..request.as_request() };
         let execute = pin!(async {
-            api.admission().admit(&request)?;
-            dispatch::answer(&request, &api).await
+            api.agent.protection().admission.admit(&request)?;
+            exchange::answer(&api.agent, &request, Some(&api)).await
         });
         let answer = guard(&api.agent, &request, Origin::Counted, execute).await;
         task.handle_response(&answer.map_or_else(Response::from, Response::from));
@@ -120,7 +127,9 @@ async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
 }
 
 async fn call(request: &Request<'_>, api: &Api) -> Response {
-    dispatch::answer(request, api).await.map_or_else(Response::from, Response::from)
+    exchange::answer(&api.agent, request, Some(api))
+        .await
+        .map_or_else(Response::from, Response::from)
 }
 
 /// The maximum number of objects of one form that are changed at the same time.

@@ -4,8 +4,7 @@ use serde_json::json;
 use tribune_api::login::{Claims, Site};
 use tribune_base::secret::Secret;
 
-use super::VerifyError;
-use super::request::IssuerRequest;
+use super::request::{IssuerRequest, VerifyError};
 
 pub(super) async fn review(
     api: &Site,

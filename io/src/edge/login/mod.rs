@@ -5,44 +5,19 @@ mod kubernetes;
 mod oidc;
 mod request;
 mod signature;
+pub(super) mod verifier;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use serde_json::Value;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 use tracing::warn;
 use tribune_api::acl::Server;
 use tribune_api::error::Error;
 use tribune_api::login::oidc::Step;
-use tribune_api::login::{ClaimRules, Claims, Config, Keys, Login, Site};
+use tribune_api::login::{Claims, Login};
 use tribune_base::id::Index;
 use tribune_core::{Call, Reply, Tracking};
 
-use crate::clock;
+use self::request::VerifyError;
+pub use self::signature::{Jwt, PublicKey};
 use crate::handle::AgentHandle;
-use crate::throttle::LogThrottle;
-use key_set::KeySets;
-use request::FETCH_MAX;
-pub use signature::{Jwt, PublicKey};
-
-/// The state that the logins of a server share.
-#[derive(Debug, Default)]
-pub(crate) struct Verifier {
-    key_sets: KeySets,
-    /// Counts the connections to each issuer, so that a silent one does not hold up the others.
-    connections: Mutex<BTreeMap<Site, Arc<Semaphore>>>,
-    throttle: LogThrottle,
-}
-
-#[derive(Debug, Eq, PartialEq)]
-enum VerifyError {
-    /// The credential is invalid. The client may learn why.
-    Invalid(String),
-    /// The issuer has not answered. The reason is for the operator.
-    Issuer(String),
-}
 
 /// Verifies a login and commits its token. Records the outcome in the audit log.
 pub(crate) async fn answer(
@@ -102,60 +77,6 @@ pub(crate) async fn answer(
     let call = Call::Write(prepared?.0);
     agent.submit(if let Some(it) = tracking { it.attach(call) } else { call }).await
 }
-
-impl Verifier {
-    async fn verify(&self, config: &Config, bearer: &str) -> Result<Claims, VerifyError> {
-        match config {
-            Config::Jwt(source, rules) => {
-                let payload = self.signed_payload(source, rules, bearer).await?;
-                rules.check(&payload, clock::wall()).map_err(VerifyError::Invalid)
-            }
-            Config::Kubernetes(api, reviewer) => {
-                let _turn = self.turn_at(api).await?;
-                kubernetes::review(api, reviewer, bearer).await
-            }
-        }
-    }
-
-    async fn signed_payload(
-        &self,
-        source: &Keys,
-        rules: &ClaimRules,
-        jwt: &str,
-    ) -> Result<Value, VerifyError> {
-        let payload = self
-            .key_sets
-            .verify(source, &Jwt::parse(jwt, rules)?)
-            .await
-            .map_err(VerifyError::Issuer)?;
-        Ok(payload.ok_or("no known key successfully validated the token signature")?)
-    }
-
-    async fn turn_at(&self, site: &Site) -> Result<OwnedSemaphorePermit, VerifyError> {
-        let permit = timeout(FETCH_MAX, self.connections_to(site).acquire_owned()).await;
-        permit
-            .ok()
-            .and_then(Result::ok)
-            .ok_or_else(|| VerifyError::Issuer("too many logins at once".to_owned()))
-    }
-
-    fn connections_to(&self, site: &Site) -> Arc<Semaphore> {
-        let mut all = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, it| 1 < Arc::strong_count(it));
-        Arc::clone(
-            all.entry(site.clone()).or_insert_with(|| Semaphore::new(CONNECTIONS_MAX).into()),
-        )
-    }
-}
-
-impl From<&str> for VerifyError {
-    fn from(reason: &str) -> Self {
-        Self::Invalid(reason.to_owned())
-    }
-}
-
-/// The maximum number of connections to one Kubernetes API or OIDC provider.
-const CONNECTIONS_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests;

@@ -6,9 +6,9 @@ use tribune_api::http::Response;
 use tribune_api::login::oidc::{Authorization, Client, Exchange, TokenRequest};
 use tribune_api::login::{Claims, Keys, Site};
 
-use super::Verifier;
-use super::VerifyError::{self, Invalid, Issuer};
+use super::request::VerifyError::{self, Invalid, Issuer};
 use super::request::{DOCUMENT_LEN_MAX, IssuerRequest};
+use super::verifier::Verifier;
 use crate::clock;
 
 impl Verifier {

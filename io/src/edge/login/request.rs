@@ -8,6 +8,20 @@ use tribune_api::login::Site;
 use crate::fetch::{Request, Response};
 use crate::tls::Connector;
 
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum VerifyError {
+    /// The credential is invalid. The client may learn why.
+    Invalid(String),
+    /// The issuer has not answered. The reason is for the operator.
+    Issuer(String),
+}
+
+impl From<&str> for VerifyError {
+    fn from(reason: &str) -> Self {
+        Self::Invalid(reason.to_owned())
+    }
+}
+
 /// A GET request, unless it has a body.
 pub(super) struct IssuerRequest {
     request: Request,

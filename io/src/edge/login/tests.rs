@@ -12,10 +12,12 @@ use hyper_util::rt::TokioIo;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::KeyPair;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tribune_api::login::Config;
 
 use super::request::DOCUMENT_LEN_MAX;
+use super::verifier::*;
 use super::*;
 
 /// An HTTPS server with a document for each path. It records its requests.

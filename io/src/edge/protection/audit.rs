@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tribune_api::endpoint::without_secret;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
 use tribune_base::id::Uuid;
 use tribune_base::json::string_into;
 use tribune_core::Event;
+use tribune_core::admission::Origin;
 
-use super::Origin;
 use super::sink::{Sink, SinkConfig};
 use crate::{clock, entropy};
 
@@ -170,13 +171,12 @@ fn describe(request: &Request<'_>, origin: Origin<'_>, out: &mut Vec<u8>) {
     } else {
         (request.remote.map(|it| it.to_string()), None, None)
     };
-    let path = PATHS_WITH_SECRET.into_iter().find(|it| request.path.starts_with(it));
     let fields = [
         (
             "operation",
             if request.method == Method::Other { "OTHER" } else { request.method.name() },
         ),
-        ("endpoint", path.unwrap_or(request.path)),
+        ("endpoint", without_secret(request.path)),
         ("remote_addr", &address.unwrap_or_default()),
         ("user_agent", user_agent.unwrap_or_default()),
         ("host", host.unwrap_or_default()),
@@ -232,6 +232,3 @@ fn name(field: &str, out: &mut Vec<u8>) {
 const CANCELLED: u16 = 499;
 
 const TEXT_LEN_MAX: usize = 1_024;
-
-/// Old clients append the secret of a token to these paths.
-const PATHS_WITH_SECRET: [&str; 3] = ["/v1/acl/info/", "/v1/acl/clone/", "/v1/acl/destroy/"];

@@ -2,33 +2,25 @@
 //! of the configuration, limits, and the audit log.
 
 mod audit;
+pub(super) mod guard;
 mod rate;
 mod sink;
 
 use std::net::IpAddr;
 
-use tribune_api::acl::AgentToken;
 use tribune_api::admission::HttpAdmission;
-use tribune_api::agent::Counter;
 use tribune_api::error::Error;
-use tribune_api::http::{Request, Response};
 use tribune_core::Call;
-pub(crate) use tribune_core::admission::Origin;
 pub use tribune_core::admission::{Limit, Rate, Rates};
 use tribune_core::admission::{can_wait, network};
-use tribune_state::acl::Kind;
 
+pub use self::audit::AuditLog;
+pub use self::rate::RateLimiter;
+pub use self::sink::SinkConfig;
 use crate::admission::MemoryBudget;
-use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections};
 use crate::memory::{self, Gauge};
 use crate::rpc::Protect;
-pub use audit::AuditLog;
-use audit::Auth;
-pub(crate) use audit::Operation;
-use rate::CredentialCheck;
-pub use rate::RateLimiter;
-pub use sink::SinkConfig;
 
 /// The protection of one agent.
 #[derive(Debug)]
@@ -115,50 +107,6 @@ impl Default for Protection {
         let rates = RateLimiter::new(Rates::default(), 0);
         Self::new(HttpAdmission::default(), rates, AuditLog::default(), 0)
     }
-}
-
-/// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.
-pub(crate) async fn guard<A: AsRef<Response>>(
-    agent: &AgentHandle,
-    request: &Request<'_>,
-    origin: Origin<'_>,
-    execute: impl Future<Output = Result<A, Error>> + Unpin,
-) -> Result<A, Error> {
-    let Protection { rates, audit, .. } = agent.protection();
-    let admitted = rates.admit(agent, request, origin);
-    let mut operation = None;
-    if audit.is_enabled() {
-        let auth = auth(agent, request);
-        operation = Some(Box::pin(Operation::start(audit, request, origin, auth)).await?);
-    }
-    let network = origin.network().filter(|_| admitted.is_ok());
-    let mut credential = CredentialCheck { agent, request, network };
-    let mut result = match admitted {
-        Ok(()) => execute.await,
-        Err(error) => Err(error),
-    };
-    if let Err(error) = credential.finish(Some(result.as_ref().map(A::as_ref))) {
-        result = Err(error);
-    }
-    if let Some(operation) = operation {
-        match &result {
-            Ok(answer) => operation.complete(answer.as_ref()),
-            Err(error) => operation.complete(&error.clone().into()),
-        }
-        agent.meter().count(Counter::AuditDropped, audit.take_dropped());
-    }
-    result
-}
-
-/// Describes the request's token, if the view has it. That of a client agent has no tokens.
-fn auth(agent: &AgentHandle, request: &Request<'_>) -> Auth {
-    let view = agent.view();
-    let default =
-        view.context.acl.token(&[AgentToken::Default]).filter(|_| request.agent.is_none());
-    let token = request.token.map(|it| it.digest()).or_else(|| Some(default?.digest));
-    let accessor = view.caller(token, agent.now()).and_then(|it| it.accessor);
-    let row = accessor.and_then(|it| view.snapshot.all().acl_row((Kind::Token, it)));
-    Auth { accessor, description: row.map(|it| it.description.clone()).unwrap_or_default() }
 }
 
 #[cfg(test)]

@@ -10,19 +10,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::Value;
 use tribune_api::http::Method::{self, Get, Put};
-use tribune_api::http::Response;
-use tribune_api::plan::Context;
+use tribune_api::http::{Request, Response};
+use tribune_api::plan::{Caller, Context, Plan, plan};
 use tribune_base::secret::Secret;
-use tribune_core::{Step, View};
+use tribune_core::View;
+use tribune_core::admission::Origin;
 
 use tribune_api::admission::Sender;
 use tribune_base::id::ServerId;
 use tribune_core::Answer;
 
+use super::guard::guard;
 use super::*;
 use crate::clock::Clock;
 use crate::disk::rotate::Rotation;
 use crate::entropy::Ids;
+use crate::handle::AgentHandle;
 
 fn leader(rates: Rates, audit: AuditLog) -> AgentHandle {
     let mut view = View::new(Arc::new(Context::new("dc1", "n1")));
@@ -169,14 +172,11 @@ async fn no_limit_keeps_a_client_agent_from_confirming_a_token() {
 #[tokio::test]
 async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     let agent = leader(Rates::default(), AuditLog::default());
-    let Step::Submit(call) = agent.step(
-        &crate::edge::evaluator::Evaluator::new(&agent),
-        &request(Get, "/v1/kv/a?index=9"),
-        None,
-        &mut Default::default(),
-    ) else {
-        panic!("no wait")
+    let blocking = request(Get, "/v1/kv/a?index=9");
+    let Plan::Read(read) = plan(&blocking, &Caller::UNRESTRICTED, &agent.view().context) else {
+        panic!("no read")
     };
+    let call = Call::Read { read, seen: None };
     let park = |from: &str| agent.protection().park(&call, from.parse().ok());
     let parked = [park("10.0.0.1").unwrap(), park("10.0.0.1").unwrap()];
     assert_eq!(park("10.0.0.1").unwrap_err().status(), 429);

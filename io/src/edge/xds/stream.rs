@@ -22,8 +22,8 @@ use tribune_base::time::Duration;
 use tribune_core::admission::Claim;
 use tribune_xds::{Code, End, PATH, Requests, StreamId};
 
-use super::Server;
 use super::authority::with_plain_authority;
+use super::server::Server;
 use crate::accept::Acceptor;
 use crate::admission::Reservation;
 use crate::net::{Listener, Stream};
@@ -167,7 +167,7 @@ impl<'a> Open<'a> {
                 }
                 may_be_due = update.is_some();
                 if let Some(mut update) = update {
-                    let rank = Rank::of("", update.len());
+                    let rank = Rank::of_len(update.len());
                     if !budget.hold(&mut update, Some(rank)) {
                         return Err(exhausted(budget.refuse(Purpose::Answers)));
                     }

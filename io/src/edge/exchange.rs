@@ -1,0 +1,140 @@
+//! Drives the [`Exchange`] of a request: waits for what it asks for, and reports the results.
+
+use std::pin::Pin;
+
+use tokio::runtime::Handle;
+use tribune_api::agent::Counter;
+use tribune_api::endpoint::{Kind, Route};
+use tribune_api::error::{Error, Outcome};
+use tribune_api::http::{OwnedRequest, Request, Response};
+use tribune_base::id::Index;
+use tribune_base::time::Duration;
+use tribune_core::Answer;
+use tribune_core::request::{Action, Environment, Exchange, Incoming, Requester};
+
+use super::api::Api;
+use super::execute::execute;
+use crate::admission::Reservation;
+use crate::handle::AgentHandle;
+
+/// Begins the exchange of a request.
+pub(super) fn begin<'a>(
+    agent: &AgentHandle,
+    incoming: Incoming<'a>,
+    route: Route,
+    requester: Requester,
+) -> Exchange<'a> {
+    let mut exchange = at_present(agent, |env| Exchange::new(incoming, route, requester, env));
+    if route.kind == Kind::Bootstrap
+        && let Some(file) = &agent.view().context.acl.reset_file
+    {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        exchange.on_reset_file(Index(text.trim().parse().unwrap_or(0)));
+    }
+    exchange
+}
+
+/// Executes the actions of an exchange until it responds. With an `api`, the request is that of a client of this process.
+pub(super) async fn run(
+    agent: &AgentHandle,
+    exchange: &mut Exchange<'_>,
+    api: Option<&Api>,
+) -> Result<Answer, Error> {
+    let (edge, budget) = (&agent.shared().edge, agent.budget());
+    let mut reservations = Vec::new();
+    loop {
+        match exchange.poll() {
+            Action::Reserve { claim, timeout } => {
+                let reservation = match timeout {
+                    Some(timeout) => budget.reserve_within(claim, timeout).await,
+                    None => budget.try_reserve(claim),
+                };
+                match reservation {
+                    Ok(reservation) => reservations.push(reservation),
+                    Err(error) => exchange.on_refused(error),
+                }
+            }
+            Action::Release => reservations.retain(Reservation::is_for_body),
+            Action::Evaluate { cost, is_new } => {
+                let _permit = edge.http_reads.permit(cost, is_new).await;
+                edge.http_reads.measure(cost, || {
+                    at_present(agent, |env| exchange.evaluate(env, &mut || agent.new_id()));
+                });
+            }
+            Action::Execute(task) => {
+                let result = execute(agent, exchange, task, api).await;
+                at_present(agent, |env| exchange.on_reply(result, env));
+            }
+            Action::Hold { mut answer, rank } => {
+                let fits = budget.hold(answer.first_piece_mut(), rank);
+                at_present(agent, |env| exchange.on_held(answer, fits, env));
+            }
+            Action::Tolerate(text) => agent.tolerate(text),
+            Action::Abandon(request) => abandon(agent, request),
+            Action::Retract(retraction) => edge.retract(&retraction),
+            Action::Record { key, asked, verdict, response } => {
+                edge.http_fallback.record(&key, asked, verdict, &response);
+            }
+            Action::Respond(result) => {
+                // Only answers from the replicated state have metadata.
+                if exchange.is_from_view()
+                    && result.as_ref().is_ok_and(|it| it.response.meta.is_some())
+                {
+                    agent.meter().count(Counter::RpcQuery, 1);
+                }
+                return result;
+            }
+        }
+    }
+}
+
+/// Passes an input to an exchange, with the agent as it is now.
+pub(super) fn at_present<T>(agent: &AgentHandle, input: impl FnOnce(&Environment<'_>) -> T) -> T {
+    input(&Environment {
+        view: &agent.view(),
+        now: agent.now(),
+        answers: agent.answers(),
+        budget_max: agent.budget().max(),
+        has_stored_answers: !agent.shared().edge.http_fallback.is_empty(),
+    })
+}
+
+/// Answers a request that the agent makes itself. With an `api`, it does so in the name of a client.
+pub(crate) async fn answer(
+    agent: &AgentHandle,
+    request: &Request<'_>,
+    api: Option<&Api>,
+) -> Result<Answer, Error> {
+    let incoming = Incoming::Http(request.clone());
+    run(agent, &mut begin(agent, incoming, request.route(), Requester::Internal), api).await
+}
+
+/// Sends a request about a list that a server holds. The limits of this agent have counted the list once. A server that
+/// passes pieces on counts each of them, and its limits must slow the list down instead of breaking it.
+pub(super) fn ask_holder(
+    agent: AgentHandle,
+    request: OwnedRequest,
+) -> Pin<Box<dyn Future<Output = Response> + Send>> {
+    Box::pin(async move {
+        let mut attempts = 1;
+        loop {
+            let answer = answer(&agent, &request.as_request(), None).await;
+            let response = answer.unwrap_or_else(Answer::from).response;
+            if response.outcome() != Outcome::Declined || attempts == ATTEMPTS_MAX {
+                return response;
+            }
+            attempts += 1;
+            tokio::time::sleep(RETRY).await;
+        }
+    })
+}
+
+/// Frees a list at its server. If this request is not sent or fails, the server does that later by itself.
+pub(super) fn abandon(agent: &AgentHandle, release: OwnedRequest) {
+    if let Ok(runtime) = Handle::try_current() {
+        runtime.spawn(ask_holder(agent.clone(), release));
+    }
+}
+
+const ATTEMPTS_MAX: u32 = 60;
+const RETRY: Duration = Duration::from_millis(500);

@@ -1,0 +1,78 @@
+//! What the edge keeps between requests.
+
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use bytes::Bytes;
+use tribune_acl::Permissions;
+use tribune_api::agent::XdsList;
+use tribune_api::cached::{Key, Retraction};
+use tribune_api::http::Response;
+use tribune_core::Pieces;
+use tribune_core::admission::{HeldLists, SpareRequests};
+use tribune_core::request::dns::AnswerKey;
+
+use super::cache::AnswerCache;
+use super::fallback::Fallback;
+use super::login::verifier::Verifier;
+use crate::admission::{CostlyReads, MemoryBudget};
+use crate::backup::downloads::Downloads;
+use crate::clock::Clock;
+use crate::http_server::Gzip;
+
+#[derive(Debug)]
+pub(crate) struct EdgeState {
+    pub(crate) answers: AnswerCache,
+    /// The last answers of the servers, for an outage.
+    pub(super) http_fallback: Arc<Fallback<Key>>,
+    pub(super) dns_fallback: Arc<Fallback<AnswerKey>>,
+    pub(crate) http_reads: CostlyReads,
+    pub(super) dns_reads: CostlyReads,
+    pub(super) downloads: Downloads,
+    pub(super) gzip: Arc<Gzip>,
+    pub(super) spare_requests: Mutex<SpareRequests>,
+    /// The long answers that other agents are fetching.
+    pub(super) lists: Mutex<HeldLists<HeldAnswer>>,
+    pub(super) logins: Verifier,
+    /// Empty unless the agent serves xDS.
+    pub(super) xds: OnceLock<Weak<dyn XdsStatus>>,
+}
+
+/// What follows the first piece of a long answer.
+#[derive(Clone, Debug)]
+pub(super) enum HeldAnswer {
+    List(Pieces),
+    /// The whole body. Its cursors are offsets.
+    Body(Bytes),
+}
+
+/// Answers `/v1/agent/xds`.
+pub(super) trait XdsStatus: Send + Sync {
+    fn list(&self, list: XdsList, permissions: &Permissions, pretty: bool) -> Response;
+}
+
+impl EdgeState {
+    pub(crate) fn new(clock: Clock, budget: &MemoryBudget) -> Self {
+        Self {
+            answers: AnswerCache::default(),
+            http_fallback: Fallback::new(clock, budget.clone()),
+            // No flood of HTTP requests may displace these.
+            dns_fallback: Fallback::new(clock, MemoryBudget::default()),
+            http_reads: CostlyReads::default(),
+            dns_reads: CostlyReads::default(),
+            downloads: Downloads::default(),
+            gzip: Gzip::new(budget.clone()),
+            spare_requests: Mutex::default(),
+            lists: Mutex::default(),
+            logins: Verifier::default(),
+            xds: OnceLock::new(),
+        }
+    }
+
+    /// Drops answers that are wrong. Those of an unknown token are wrong in DNS too.
+    pub(crate) fn retract(&self, retraction: &Retraction) {
+        self.http_fallback.change(|it| it.retract(retraction));
+        if retraction.is_of_token() {
+            self.dns_fallback.change(|it| it.forget(retraction.token()));
+        }
+    }
+}

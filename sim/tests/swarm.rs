@@ -45,6 +45,12 @@ fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
         6,
         "each mode needs both answers to an inquiry"
     );
+    let limits = summary.counts.iter().filter(|it| ["AD-3", "VW-5"].contains(&it.0.0));
+    assert_eq!(
+        limits.flat_map(|it| it.1).filter(|it| 20 < **it).count(),
+        9,
+        "each mode needs granted claims, refused ones, and stored answers"
+    );
     for (first, group, count) in [
         (Mode::Open, "DN", 2),
         (Mode::Open, "KR", 2),
@@ -229,6 +235,23 @@ fn each_planted_bug_of_a_lasting_fault_breaks_its_invariant() {
         (Bug::A22, Mode::Secure, lasts, "DG-2"),
     ];
     assert_found("tests/seeds/lasting.txt", &cases);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_planted_bug_of_admission_or_of_the_fallback_breaks_its_invariant() {
+    use tribune_base::bug::Bug;
+
+    let has_budget: Kind = |it| it.setup.budget.is_some();
+    let cases = [
+        (Bug::O01, Mode::Secure, has_budget, "AD-1"),
+        (Bug::O02, Mode::Secure, has_budget, "AD-2"),
+        (Bug::O03, Mode::Secure, has_budget, "AD-3"),
+        (Bug::O04, Mode::Secure, has_budget, "AD-4"),
+        (Bug::V15, Mode::Secure, has_budget, "VW-5"),
+    ];
+    assert_found("tests/seeds/budget.txt", &cases);
 }
 
 /// Selects plans.

@@ -47,6 +47,8 @@ pub struct Setup {
     pub is_gentle: bool,
     /// Whether the lifetime of a certificate passes after the faults.
     pub passes_days: bool,
+    /// The memory budget of each agent in bytes. Further clients then exhaust it. `None`: there is no limit.
+    pub budget: Option<usize>,
 }
 
 /// An action of a user, an adversary or the operator. Its details are drawn when it is due, because they depend on
@@ -133,6 +135,24 @@ pub(super) fn draw(plan: &mut Plan) {
     }
     draw_steps(plan, rng);
     draw_secondary(plan, rng);
+    draw_overload(plan);
+}
+
+/// Gives some plans with client agents a small memory budget, and most of these an outage of all servers.
+fn draw_overload(plan: &mut Plan) {
+    let rng = &mut Rng::stream(plan.seed, "overload");
+    if plan.setup.is_gentle || plan.agents == 0 || !rng.chance(1, 5) {
+        return;
+    }
+    plan.setup.budget = Some(pick(rng, &[64 << 10, 256 << 10, 1 << 20]));
+    if rng.chance(2, 3) {
+        let length = plan.heal_at.since(BEGIN);
+        let (at, down) =
+            (BEGIN + length / 3 + rng.up_to(length / 3), millis(rng, &[2_000, 10_000]));
+        for server in 0..plan.servers {
+            plan.items.push(Item { at, what: Fault::Crash { target: Target::Host(server), down } });
+        }
+    }
 }
 
 impl Setup {

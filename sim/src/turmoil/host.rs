@@ -29,6 +29,9 @@ use tribune_io::net::Net as _;
 use tribune_io::protection::Protection;
 use tribune_io::raft_log;
 use tribune_io::rpc::{Limits, Preamble, Rpc};
+use tribune_io::tls::certificate::Node;
+use tribune_io::tls::issue::{Authority, Key, Subject};
+use tribune_io::tls::{self, AgentTls, Material};
 use tribune_state::Store;
 
 use super::checks::SimChecks;
@@ -84,6 +87,16 @@ pub struct Host {
     pub agent: AgentAccess,
 }
 
+/// The settings of an agent that only some scenarios change.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Profile {
+    pub(super) acl: acl::Settings,
+    /// The memory budget in bytes.
+    pub(super) budget: Option<usize>,
+    /// With an authority, agents need TLS and its certificates for all their connections to each other.
+    pub(super) authority: Option<Arc<Authority>>,
+}
+
 /// Access to a running agent for the simulator.
 #[derive(Clone, Debug, Default)]
 pub struct AgentAccess(Arc<Mutex<Option<AgentHandle>>>);
@@ -136,20 +149,16 @@ impl Host {
 
     /// Like [`run`](Self::run), with these settings for access control.
     pub(super) async fn run_with(self, acl: acl::Settings) -> turmoil::Result {
-        self.run_with_budget(acl, usize::MAX).await
+        self.run_as(Profile { acl, ..Profile::default() }).await
     }
 
-    /// The same with a memory budget of so many bytes.
-    pub(super) async fn run_with_budget(
-        mut self,
-        acl: acl::Settings,
-        budget: usize,
-    ) -> turmoil::Result {
+    /// The same with all settings.
+    pub(super) async fn run_as(mut self, profile: Profile) -> turmoil::Result {
         self.net = self.net.at(turmoil::lookup(self.name.as_str()));
         let (events, wal_events) = mpsc::unbounded_channel();
         let (wal, storage, found) = self.disk.start(events);
         let restored = restored(found)?;
-        let config = self.config(acl);
+        let config = self.config(profile.acl);
         // Each start has its own seed, so that random numbers and ids differ from those before.
         let seed = Rng::stream(self.seed, &format!("life {}", self.disk.life())).draw();
 
@@ -164,7 +173,9 @@ impl Host {
             wan = Some((self.net.bind(any_address(WAN_PORT)).await?, Guard::default()));
         }
         let parts = Parts {
-            protection: Protection::default().with_memory(budget).into(),
+            protection: Protection::default()
+                .with_memory(profile.budget.unwrap_or(usize::MAX))
+                .into(),
             wal,
             wal_events,
             storage,
@@ -180,6 +191,9 @@ impl Host {
             edge: Handle::current(),
             dns: dns.clone(),
         };
+        if let Some(authority) = &profile.authority {
+            parts.rpc.set_tls(self.tls(authority)?);
+        }
         let agent = Agent::new(config, restored, seed, Instant::START);
         let (driver, handle) = Driver::new(agent, Clock::simulated(), parts);
         *self.agent.lock() = Some(handle.clone());
@@ -225,6 +239,29 @@ impl Host {
         self.net.crash();
         sim.crash(self.name.as_str());
         *self.agent.lock() = None;
+    }
+
+    /// Issues a certificate like that of a secure agent. TLS checks its dates by the real clock.
+    fn tls(&self, authority: &Authority) -> turmoil::Result<AgentTls> {
+        let (datacenter, name) = (self.datacenter.clone(), self.name.clone());
+        let role = if self.client { "client" } else { "server" };
+        let subject = Subject {
+            names: vec![format!("{role}.{datacenter}.consul")],
+            addresses: Vec::new(),
+            node: Some(Node { datacenter, is_server: !self.client, name, id: self.id() }),
+        };
+        let (key, validity) =
+            (Key::generate(), (tribune_io::clock::wall(), Duration::from_hours(24)));
+        let certificate = authority.issue(&subject, &key.public, validity)?;
+        let material =
+            Material::from_pem(&authority.certificate, Some((&certificate, &key.private.0)));
+        let settings = tls::Settings {
+            verify_incoming: true,
+            verify_outgoing: true,
+            verify_server_hostname: true,
+            ..tls::Settings::default()
+        };
+        Ok(AgentTls::new(&settings, &material.ok_or("the certificate is invalid")?, "consul")?)
     }
 
     const fn is_in_wan(&self) -> bool {

@@ -10,10 +10,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
+use tribune_io::tls::issue::{Authority, Key};
 
 use super::client::until_done;
 use super::fault::{LATENCY_MAX, name};
-use super::host::{Host, access};
+use super::host::{Host, Profile, access};
 use super::scenario::{Outcome, network};
 use super::trace::Trace;
 use super::{client, dns_client};
@@ -52,8 +53,24 @@ type Ports = [Vec<u16>; 2];
 ///
 /// If the agent fails a lookup, or gives another answer than it knows.
 pub fn run(seed: u64) -> Outcome {
+    run_as(seed, &Profile { acl: access(seed), ..Profile::default() })
+}
+
+/// Runs the scenario with access control, and with TLS between all agents.
+///
+/// # Panics
+///
+/// As [`run`].
+pub fn run_with_tls(seed: u64) -> Outcome {
+    let validity = (tribune_io::clock::wall(), Duration::from_hours(24));
+    let authority = Authority::create("Simulation", Vec::new(), &Key::generate(), validity);
+    let authority = Some(authority.expect("the name is valid").into());
+    run_as(seed, &Profile { acl: access(0), budget: None, authority })
+}
+
+fn run_as(seed: u64, profile: &Profile) -> Outcome {
     let mut rng = Rng::stream(seed, "outage");
-    let mut world = World::start(seed);
+    let mut world = World::start(seed, profile);
     world.play(async {
         register(MACHINES[0], "web", 1_000).await;
         register(MACHINES[1], "web", 1_001).await;
@@ -90,7 +107,7 @@ pub fn run(seed: u64) -> Outcome {
 }
 
 impl World<'_> {
-    fn start(seed: u64) -> Self {
+    fn start(seed: u64, profile: &Profile) -> Self {
         let mut sim =
             network(seed, Duration::from_secs(900), LATENCY_MAX).tick_duration(TICK).build();
         let servers: Vec<_> = (0..SERVERS).map(name).collect();
@@ -102,7 +119,8 @@ impl World<'_> {
         let agents = MACHINES.into_iter().chain([AGENT]).map(str::to_owned);
         let hosts: Vec<_> = servers.iter().cloned().chain(agents).map(host).collect();
         for running in hosts.clone() {
-            sim.host(running.name.clone(), move || running.clone().run_with(access(seed)));
+            let profile = profile.clone();
+            sim.host(running.name.clone(), move || running.clone().run_as(profile.clone()));
         }
         // The last answers of a prepared query belong to the address of a client, so there is only one.
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();

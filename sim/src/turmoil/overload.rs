@@ -12,7 +12,7 @@ use turmoil::net::TcpStream;
 
 use super::client::{self, TOKEN, until_done};
 use super::fault::{LATENCY_MAX, name};
-use super::host::{HTTP_PORT, Host, access};
+use super::host::{HTTP_PORT, Host, Profile, access};
 use super::now;
 use super::scenario::{Outcome, network};
 use super::trace::Trace;
@@ -35,7 +35,8 @@ pub fn run(seed: u64) -> Outcome {
             snapshot_entries_min: 10_000,
             ..Host::new(name.to_owned(), seed)
         };
-        sim.host(name, move || host.clone().run_with_budget(access(seed), budget));
+        let profile = Profile { acl: access(seed), budget: Some(budget), authority: None };
+        sim.host(name, move || host.clone().run_as(profile.clone()));
     }
     let ((done, mut verdict), playing) = (oneshot::channel(), play(rng, trace.clone()));
     sim.client("c1", async move {

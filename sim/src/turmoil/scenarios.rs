@@ -32,6 +32,7 @@ pub fn all() -> Vec<(&'static str, String)> {
         ("crash", "a server loses power repeatedly".to_owned()),
         (DATACENTER, "three servers and five client agents: crashes, failed checks".to_owned()),
         (OUTAGE, "a client agent loses its servers, and answers what it knew".to_owned()),
+        (OUTAGE_TLS, "the same with access control, and TLS between all agents".to_owned()),
         (OVERLOAD, "large requests and stalled clients exhaust small memory budgets".to_owned()),
         (XDS, "a gRPC program follows services at a client agent through faults".to_owned()),
     ];
@@ -71,6 +72,7 @@ pub fn run(
         Some(scenario) => scenario.run(seed),
         None if name == DATACENTER => datacenter::run(seed),
         None if name == OUTAGE => outage::run(seed),
+        None if name == OUTAGE_TLS => outage::run_with_tls(seed),
         None if name == OVERLOAD => overload::run(seed),
         None if name == XDS => xds::run(seed),
         None => scenario::crash_restart(seed),
@@ -156,6 +158,7 @@ const DATACENTER: &str = "datacenter";
 const OUTAGE: &str = "outage";
 
 /// The name of the scenario with small memory budgets.
+const OUTAGE_TLS: &str = "outage-tls";
 const OVERLOAD: &str = "overload";
 
 /// The name of the scenario with a client of xDS.

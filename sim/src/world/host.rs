@@ -8,6 +8,8 @@
 //! | `probe` | probes of a silent leader |
 //! | `edge` | the senders of requests: clients, other agents and the shell itself |
 //! | `attempt` | HTTP requests |
+//! | `memory` | the memory budget |
+//! | `fallback` | the stored answers for `?cached` |
 //! | `dns` | DNS questions |
 //! | `log` | writes and flushes of the log |
 //! | `task` | snapshots, registration files and health checks |
@@ -21,8 +23,10 @@ pub(super) mod config;
 pub(super) mod dns;
 mod doubt;
 mod edge;
+mod fallback;
 mod join;
 mod log;
+mod memory;
 mod outsider;
 mod probe;
 mod task;
@@ -35,6 +39,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::agent::AgentCall;
+use tribune_api::cached::Retraction;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -96,12 +101,14 @@ struct Shell {
     version: ViewVersion,
     view: Option<Arc<View>>,
     answers: AnswerCache,
+    memory: memory::Memory,
+    fallback: fallback::Fallback,
     /// The senders of the requests that the agent has not replied to.
     senders: BTreeMap<RequestId, Sender>,
     /// The HTTP requests among them, which may start again.
     attempts: BTreeMap<RequestId, InProgress>,
-    /// The DNS questions that wait for a confirmation.
-    questions: BTreeMap<RequestId, dns::Unconfirmed>,
+    /// The DNS questions among them.
+    questions: BTreeMap<RequestId, tribune_core::request::dns::Exchange>,
     next_request: u64,
     /// The number of tasks so far, from which their durations are drawn.
     task_count: u64,
@@ -138,6 +145,10 @@ pub(super) enum HostEvent {
     Disconnected(Ticket),
     /// This request starts again.
     Retry(RequestId),
+    /// This request has waited for memory until its deadline.
+    ClaimExpired(RequestId),
+    /// The lookup of this request has waited long enough.
+    LookupDue(RequestId),
     /// The agent gets an input.
     Input(Box<Input>),
     /// The task that joins a pool has waited for this time.
@@ -271,6 +282,7 @@ impl World {
         oracle.entropy.on_start(&mut oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
         host.shell.version.applied = disk.covered();
+        host.shell.memory = memory::Memory::new(self.plan.setup.budget.unwrap_or(usize::MAX));
         self.trace.note(self.now, Place::Host(n), "start", incarnation.into(), || {
             format!(
                 "incarnation {incarnation} log up to {} term {}",
@@ -406,6 +418,11 @@ impl World {
                 world.hosts[n].cancel(|it| matches!(it, Sender::Client(it) if it == ticket));
             }),
             HostEvent::Retry(id) => self.step(n, |world| world.retry(n, id)),
+            HostEvent::ClaimExpired(id) => self.step(n, |world| {
+                let shell = &world.hosts[n].shell;
+                shell.memory.expire(shell.now, id);
+            }),
+            HostEvent::LookupDue(id) => self.step(n, |world| world.on_lookup_due(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
             HostEvent::Join(pool, at) => self.run_joiner(n, pool, at),
             HostEvent::StoreMembers => self.list_members(n),
@@ -485,6 +502,7 @@ impl World {
         let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
         outputs.drain(..).for_each(|it| self.execute(n, it));
         self.outputs = outputs;
+        self.settle_memory(n);
         self.set_timer(n);
         if stops {
             self.stop(n);
@@ -503,6 +521,9 @@ impl World {
             Output::RunCheck { run, .. } => self.start_task(n, Task::RunCheck(run)),
             Output::Save { seq, writes } => self.start_task(n, Task::SaveFiles { seq, writes }),
             Output::Keyring { pool, id, operation } => self.execute_keyring(n, pool, id, operation),
+            Output::Event(tribune_core::Event::TokenChanged(token)) => {
+                self.hosts[n].change_store(|it| it.retract(&Retraction::of_token(token)));
+            }
             Output::StopCheck { .. } | Output::Engine(_) | Output::Event(_) | Output::Stop => {}
             _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
             Output::Send { to, message } => self.send_message(n, &to, message),

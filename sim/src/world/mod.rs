@@ -23,6 +23,7 @@ pub(crate) mod disk;
 mod fault;
 pub(crate) mod heap;
 mod host;
+mod load;
 mod net;
 mod operation;
 mod recovery;
@@ -154,6 +155,8 @@ enum Event {
     CheckRecovery,
     /// An event of the users, or of a secure cluster.
     Access(AccessEvent),
+    /// The request of the [load] with this number is due.
+    Load { serial: u64 },
 }
 
 /// The subjects of random decisions. Decisions about different subjects are independent.
@@ -175,6 +178,7 @@ enum Subject {
     Probe,
     Rotate,
     Offset,
+    Load,
 }
 
 impl World {
@@ -222,6 +226,7 @@ impl World {
             self.heap.push(SimTime(at), Event::Fault { item });
         }
         self.begin_ticks();
+        self.schedule_load();
         self.heap.push(self.plan.heal_at, Event::Heal);
         while self.violation().is_none() && !self.is_over() && self.advance() {}
         if self.violation().is_none() {
@@ -270,6 +275,7 @@ impl World {
             Event::Fault { item } => self.begin_fault(item),
             Event::End { item, what } => self.end_fault(item, what),
             Event::Access(event) => self.on_access_event(event),
+            Event::Load { serial } => self.send_load(serial),
             Event::Heal => self.heal(),
             Event::CheckRecovery => self.check_recovery(),
         }

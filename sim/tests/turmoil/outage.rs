@@ -16,6 +16,13 @@ fn equal_seeds_give_equal_runs() {
     assert_repeats(|| outage::run(2));
 }
 
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn it_does_so_with_tls_and_equal_seeds_give_equal_runs_there_too() {
+    for_each_seed(4, |seed| assert!(100 < outage::run_with_tls(seed).acknowledged));
+    assert_repeats(|| outage::run_with_tls(1));
+}
+
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]

@@ -1,4 +1,4 @@
-//! DNS questions, by the steps of [`tribune_core::request::dns`]. The packet of a simulated question is its name
+//! DNS questions, each with its [`Exchange`]. The packet of a simulated question is its name
 //! without the domain, and the response lists the ports of the instances.
 
 use std::net::IpAddr;
@@ -6,20 +6,18 @@ use std::net::IpAddr;
 use tribune_api::dns::{
     self, Elsewhere, ForwardedQuestion, Question, Rcode, Record, RecordData, RecordKind,
 };
+use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::query::QuerySource;
 use tribune_base::rng::Rng;
-use tribune_core::RequestId;
-use tribune_core::request::dns::Attempt;
+use tribune_core::request::dns::{Action, Attempt, Exchange};
 use tribune_core::rpc::Recipient;
+use tribune_core::{Answer, Reply, RequestId};
 use tribune_state::excerpt::Subject;
 
 use super::{Sender, World};
 use crate::oracle::local_views::check_answer;
 use crate::world::access::user_at;
-
-/// A question that waits for a confirmation: of the leader, or of a local view.
-pub(super) type Unconfirmed = (ForwardedQuestion, Attempt);
 
 /// A question for the instances with this name, under the default settings.
 pub(in crate::world) fn question(name: String, client: IpAddr) -> ForwardedQuestion {
@@ -41,16 +39,11 @@ impl World {
             Some(_) => Attempt::forwarded(&asked, &Recipient::AnyServer),
             None => Attempt::FIRST,
         };
-        self.attempt_dns(n, sender, asked, attempt);
+        self.evaluate_dns(n, sender, Exchange::new(attempt, asked));
     }
 
-    pub(super) fn attempt_dns(
-        &mut self,
-        n: usize,
-        sender: Sender,
-        asked: ForwardedQuestion,
-        attempt: Attempt,
-    ) {
+    pub(super) fn evaluate_dns(&mut self, n: usize, sender: Sender, mut exchange: Exchange) {
+        let (attempt, asked) = (exchange.attempt.clone(), exchange.question.clone());
         let (view, now) = (self.hosts[n].view(), self.hosts[n].shell.now);
         let name = &format!("{}.consul.", String::from_utf8_lossy(&asked.packet));
         let (kind, query_source) = (RecordKind::Srv, &QuerySource::default());
@@ -74,28 +67,19 @@ impl World {
             let ports = (elsewhere.is_none() && answer.rcode != Rcode::ServFail).then_some(&*ports);
             self.oracles.of(n).on_local_check(n, check_answer(views, key, ports));
         }
-        match elsewhere {
-            Some(it @ (Elsewhere::Leader | Elsewhere::View(_))) => {
-                let call = attempt.confirmation_for(&it, &view).expect("both are at this agent");
-                let host = &mut self.hosts[n];
-                host.shell.questions.insert(RequestId(host.shell.next_request), (asked, attempt));
-                return host.submit(sender, call);
+        match exchange.on_evaluated(elsewhere, &view, now) {
+            Action::Submit(call) | Action::AskServer(call) => {
+                let shell = &mut self.hosts[n].shell;
+                shell.questions.insert(RequestId(shell.next_request), exchange);
+                return self.hosts[n].submit(sender, call);
             }
-            Some(Elsewhere::Server) => {
-                let call = attempt.forward(asked, Recipient::AnyServer, &view);
-                return self.submit(n, sender, call);
-            }
-            Some(Elsewhere::Datacenter(it)) => {
-                let call = attempt.forward(asked, Recipient::Datacenter(it), &view);
-                return self.submit(n, sender, call);
-            }
-            Some(it @ (Elsewhere::Recursor | Elsewhere::Query(_))) => {
-                unreachable!("no question needs {it:?}")
-            }
-            None if answer.rcode == Rcode::ServFail => {
+            Action::Respond if answer.rcode == Rcode::ServFail => {
                 return self.respond(n, sender, Ok(Response::text(500, "SERVFAIL")));
             }
-            None => {}
+            Action::Respond => {}
+            action @ (Action::Evaluate | Action::Complete(_)) => {
+                unreachable!("no question needs {action:?}")
+            }
         }
         let subject = Subject::Service(service.into());
         let source = match &view.local_views {
@@ -115,23 +99,29 @@ impl World {
         self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
     }
 
-    /// Returns whether the request that has succeeded is a confirmation. Its question then starts again.
-    pub(super) fn confirm_dns(&mut self, n: usize, id: RequestId) -> bool {
-        let is_question = self.hosts[n].shell.questions.contains_key(&id);
-        if is_question {
-            self.retry_later(n, id);
+    /// The call of a question has ended.
+    pub(super) fn on_dns_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
+        let host = &mut self.hosts[n];
+        let view = host.view();
+        let Some(exchange) = host.shell.questions.get_mut(&id) else { return };
+        // The packets of these questions have no place for a failure, so their clients get the whole result.
+        let response = result.clone().map(|it| Answer::from(it).into());
+        if matches!(exchange.on_reply(result, &view), Action::Evaluate) {
+            return self.retry_later(n, id);
         }
-        is_question
+        host.shell.questions.remove(&id);
+        if let Some(sender) = host.shell.senders.remove(&id) {
+            self.respond(n, sender, response);
+        }
     }
 
     /// Answers a question after its confirmation, unless it was cancelled.
     pub(super) fn retry_dns(&mut self, n: usize, id: RequestId) {
-        let host = &mut self.hosts[n];
-        if let Some((asked, attempt)) = host.shell.questions.remove(&id)
-            && let Some(sender) = host.shell.senders.remove(&id)
+        let shell = &mut self.hosts[n].shell;
+        if let Some(exchange) = shell.questions.remove(&id)
+            && let Some(sender) = shell.senders.remove(&id)
         {
-            let attempt = attempt.confirmed(&host.view());
-            self.attempt_dns(n, sender, asked, attempt);
+            self.evaluate_dns(n, sender, exchange);
         }
     }
 }

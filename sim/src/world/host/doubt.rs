@@ -46,7 +46,7 @@ impl World {
         &mut self,
         n: usize,
         Start { began, since }: Start,
-        request: &Request,
+        request: &impl std::fmt::Debug,
         result: &Result<Response, Error>,
     ) {
         if !leaves_doubt(&result.clone().unwrap_or_else(Response::from)) {

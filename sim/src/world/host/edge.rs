@@ -38,6 +38,13 @@ pub(crate) enum Sender {
     },
     /// The shell itself, with this number of a call about certificates and keys.
     Security(usize),
+    /// The shell itself, which needs a new answer for the lookup with this id.
+    Refresh(RequestId),
+    /// A client that adds to the [load](crate::world::load).
+    Load {
+        /// How long it leaves its answer unread.
+        reads_for: Duration,
+    },
 }
 
 impl Host {
@@ -64,6 +71,7 @@ impl Host {
     pub(super) fn cancel(&mut self, which: impl Fn(Sender) -> bool) {
         let cancelled = self.shell.senders.extract_if(.., |_, it| which(*it));
         for (id, _) in cancelled.collect::<Vec<_>>() {
+            self.shell.attempts.remove(&id);
             self.handle(Input::Cancel(id));
         }
     }
@@ -88,7 +96,12 @@ impl World {
     }
 
     /// Serves a request with the management token.
-    pub(super) fn serve_operator(&mut self, n: usize, sender: Sender, request: OwnedRequest) {
+    pub(in crate::world) fn serve_operator(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        request: OwnedRequest,
+    ) {
         let (token, remote) = (self.access.management_token(), Some(SCRIPT_ADDRESS));
         self.serve(n, sender, rpc::Request::Http(OwnedRequest { token, remote, ..request }), None);
     }
@@ -107,7 +120,7 @@ impl World {
         let sender = Sender::Agent(id, wait);
         if let rpc::Request::Dns(it) = &forward.request {
             let attempt = dns::Attempt::forwarded(it, &forward.recipient);
-            self.attempt_dns(n, sender, *it.clone(), attempt);
+            self.evaluate_dns(n, sender, dns::Exchange::new(attempt, *it.clone()));
         } else {
             self.serve(n, sender, forward.request.clone(), Some(forward.recipient.clone()));
         }
@@ -131,11 +144,11 @@ impl World {
         if let Ok(reply) = &result {
             self.oracles.of(n).on_reply(n, id, reply);
         }
-        if let Some(it) = self.hosts[n].shell.attempts.remove(&id) {
-            return self.on_attempt_reply(n, id, it, result);
+        if let Some((sender, it)) = self.hosts[n].resume(id) {
+            return self.on_task_reply(n, id, sender, it, result);
         }
-        if result.is_ok() && self.confirm_dns(n, id) {
-            return;
+        if self.hosts[n].shell.questions.contains_key(&id) {
+            return self.on_dns_reply(n, id, result);
         }
         match self.hosts[n].shell.senders.remove(&id) {
             Some(Sender::Join(pool, action)) => self.on_join_reply(n, pool, action, &result),
@@ -157,7 +170,8 @@ impl World {
                 self.on_user_response(serial, &result.unwrap_or_else(Response::from));
             }
             Sender::Operator => self.operator_reply = Some(result.map(Reply::from)),
-            Sender::Reload => {}
+            Sender::Reload | Sender::Load { .. } => {}
+            Sender::Refresh(id) => self.on_refreshed(n, id, result.unwrap_or_else(Response::from)),
             Sender::Leave { is_signal } => {
                 self.on_leave_response(n, &result.unwrap_or_else(Response::from), is_signal);
             }

@@ -176,7 +176,7 @@ impl Retraction {
         // access control may be about another token.
         let is_token_unknown = is_denied
             && response.accessor.is_none()
-            && (!route.needs_acl || route.kind == Kind::OwnToken)
+            && (!route.needs_acl || matches!(route.kind, Kind::OwnToken | Kind::AgentToken))
             && is_local(request, context);
         if first.token.is_some() && is_token_unknown {
             return Some(Self::of_token(first.token));

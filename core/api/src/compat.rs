@@ -22,12 +22,12 @@ pub fn is_essential(path: &str) -> bool {
     Route::of(Method::Get, path).priority == Priority::Essential
 }
 
-#[deprecated(since = "0.3.0", note = "use `Body::cost`")]
+#[deprecated(since = "0.3.0", note = "use `BodyFormat::cost`")]
 pub fn cost_of_body(path: &str, len: usize) -> Option<usize> {
     Route::of(Method::Put, path).body.cost(len)
 }
 
-#[deprecated(since = "0.3.0", note = "use `Body::cost_of_parsing`")]
+#[deprecated(since = "0.3.0", note = "use `BodyFormat::cost_of_parsing`")]
 pub fn cost_of_parsing(request: &Request<'_>) -> Option<(Rank, usize)> {
     request.route().body.cost_of_parsing(request)
 }

@@ -20,7 +20,7 @@ use tribune_acl::Caller;
 use self::path::{clean, decode, is_plain, is_printable};
 pub(crate) use self::path::{is_blocked, locate};
 pub use self::path::{without_acl_id, without_secret};
-pub use self::properties::{Body, Cost, Kind, Listing, Priority, Properties};
+pub use self::properties::{BodyFormat, Cost, Kind, Listing, Priority, Properties};
 use crate::ask::Ask;
 use crate::evaluate::Evaluate;
 use crate::limits;
@@ -38,14 +38,14 @@ pub(crate) struct Endpoint {
     method: Method,
     path: &'static str,
     planner: Planner,
-    properties: Declared,
+    properties: PropertySource,
 }
 
 type Planner = fn(&Ask<'_>) -> Result<Plan, Error>;
 
 /// Where an endpoint has its properties.
 #[derive(Clone, Copy, Debug)]
-enum Declared {
+enum PropertySource {
     InModule,
     Own(Properties),
     ByRemainder(fn(&str) -> Properties),
@@ -74,19 +74,19 @@ pub struct Route {
 impl Method {
     /// The endpoint with this method.
     pub(crate) const fn at(self, path: &'static str, planner: Planner) -> Endpoint {
-        Endpoint { method: self, path, planner, properties: Declared::InModule }
+        Endpoint { method: self, path, planner, properties: PropertySource::InModule }
     }
 }
 
 impl Endpoint {
-    /// The same with properties of its own.
+    /// The same with properties of its own. They replace those of its module, so begin with the module's `DEFAULT`.
     pub(crate) const fn with(self, properties: Properties) -> Self {
-        Self { properties: Declared::Own(properties), ..self }
+        Self { properties: PropertySource::Own(properties), ..self }
     }
 
     /// The same with properties that depend on the remainder of the path, which is still percent-encoded.
-    pub(crate) const fn with_each(self, properties: fn(&str) -> Properties) -> Self {
-        Self { properties: Declared::ByRemainder(properties), ..self }
+    pub(crate) const fn with_by_remainder(self, properties: fn(&str) -> Properties) -> Self {
+        Self { properties: PropertySource::ByRemainder(properties), ..self }
     }
 }
 
@@ -132,7 +132,7 @@ macro_rules! modules {
 // Requests are compared with the prefixes in this order.
 modules! {
     kv Kv: DEFAULT,
-    health Health,
+    health Health: DEFAULT,
     catalog Catalog: DEFAULT,
     flags Flags: DEFAULT,
     query PreparedQuery,
@@ -174,9 +174,12 @@ impl Route {
             }
         }
         route.properties = match route.endpoint.map(|it| it.properties) {
-            None | Some(Declared::InModule) => module.properties,
-            Some(Declared::Own(properties)) => properties,
-            Some(Declared::ByRemainder(properties)) => properties(route.remainder(path)),
+            None => Properties { body: BodyFormat::Json, ..module.properties },
+            Some(PropertySource::InModule) => module.properties,
+            Some(PropertySource::Own(properties)) => properties,
+            Some(PropertySource::ByRemainder(properties)) => {
+                path.strip_prefix(route.prefix()).map_or(module.properties, properties)
+            }
         };
         route
     }
@@ -289,7 +292,7 @@ impl Deref for Route {
 }
 
 impl Request<'_> {
-    /// Looks the request up. An agent does that when the request arrives, and passes the result on.
+    /// Looks the request up. Prefer the route that its agent has found on its arrival.
     pub fn route(&self) -> Route {
         Route::of(self.method, self.path)
     }

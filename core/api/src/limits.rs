@@ -4,22 +4,22 @@ use std::cell::Cell;
 
 pub use tribune_state::limits::{Exceeded, Limit, Limits};
 
-use crate::endpoint::Body;
+use crate::endpoint::BodyFormat;
 use crate::wire::http::Request;
 
 /// Checks a request before it is parsed. A parsed value takes up to a hundred times the memory of its text.
 pub(crate) fn check_request(
     request: &Request<'_>,
-    body: Body,
+    body: BodyFormat,
     limits: &Limits,
 ) -> Result<(), Exceeded> {
     let count =
         |text: &[u8], separators: &[u8]| text.iter().filter(|it| separators.contains(it)).count();
     limits.values.check("The URL", count(request.query.as_bytes(), b"&;"))?;
     match body {
-        Body::Json | Body::CheckOutput => check_json(&request.body, limits),
-        Body::Form => limits.values.check("The form", count(&request.body, b"&")),
-        Body::Value | Body::Archive | Body::Other => Ok(()),
+        BodyFormat::Json | BodyFormat::CheckOutput => check_json(&request.body, limits),
+        BodyFormat::Form => limits.values.check("The form", count(&request.body, b"&")),
+        BodyFormat::Value | BodyFormat::Archive | BodyFormat::Other => Ok(()),
     }
 }
 

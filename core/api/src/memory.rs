@@ -9,7 +9,7 @@ use bytes::Bytes;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::compat::{cost_of_body, cost_of_parsing, is_essential, may_be_costly, may_wait};
-use crate::endpoint::{Body, Priority};
+use crate::endpoint::{BodyFormat, Priority};
 use crate::wire::error::Error;
 use crate::wire::http::Request;
 use crate::wire::json::{DOUBLED_LEN_MAX, NO_ROOM};
@@ -113,7 +113,7 @@ impl Priority {
     }
 }
 
-impl Body {
+impl BodyFormat {
     /// The memory for a body of `len` bytes, unless its connection covers that. A request has its body, the command that
     /// is made of it, and the encoding of that. The buffers of a short body are twice as long.
     #[inline]

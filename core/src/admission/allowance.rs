@@ -80,7 +80,7 @@ impl Allowance {
 
     /// Evaluates queries with `answers`, as far as they fit.
     pub fn limit<'a>(&'a self, answers: &'a dyn Answers) -> impl Answers {
-        Limited { allowance: self, answers }
+        BoundedAnswers { allowance: self, answers }
     }
 
     /// The request is about to execute a step. Returns whether it gives up the reservation for a long evaluation, because
@@ -121,12 +121,12 @@ impl Allowance {
     }
 }
 
-struct Limited<'a> {
+struct BoundedAnswers<'a> {
     allowance: &'a Allowance,
     answers: &'a dyn Answers,
 }
 
-impl Limited<'_> {
+impl BoundedAnswers<'_> {
     fn within<T>(&self, pretty: bool, evaluate: impl FnOnce(usize) -> Option<T>) -> Option<T> {
         let result = evaluate(self.allowance.len_max);
         if result.is_none() {
@@ -136,7 +136,7 @@ impl Limited<'_> {
     }
 }
 
-impl Answers for Limited<'_> {
+impl Answers for BoundedAnswers<'_> {
     fn evaluate_within(&self, view: &View, question: Question<'_>, _: usize) -> Option<Evaluation> {
         self.within(question.2, |len_max| self.answers.evaluate_within(view, question, len_max))
     }

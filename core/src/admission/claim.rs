@@ -1,6 +1,6 @@
 //! How much memory each part of a request needs.
 
-use tribune_api::endpoint::Body;
+use tribune_api::endpoint::BodyFormat;
 use tribune_api::http::Request;
 use tribune_api::memory::{Purpose, Rank};
 use tribune_base::id::Index;
@@ -40,12 +40,12 @@ impl Claim {
     }
 
     /// The claim for a body of `len` bytes, unless its connection covers that.
-    pub fn for_body(body: Body, len: usize) -> Option<Self> {
+    pub fn for_body(body: BodyFormat, len: usize) -> Option<Self> {
         Some(Self::new(Purpose::Bodies, Rank::of_len(len), body.cost(len)?))
     }
 
     /// The claim for the structures that a request is parsed into, if they matter.
-    pub(crate) fn for_parsing(body: Body, request: &Request<'_>) -> Option<Self> {
+    pub(crate) fn for_parsing(body: BodyFormat, request: &Request<'_>) -> Option<Self> {
         let (rank, len) = body.cost_of_parsing(request)?;
         let own_len = body.cost(request.body.len()).unwrap_or(0);
         Some(Self { own_len, ..Self::new(Purpose::Bodies, rank, len) })

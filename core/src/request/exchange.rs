@@ -37,7 +37,7 @@ use crate::view::View;
 /// request, drop it together with its reservations and its task.
 #[derive(Debug)]
 pub struct Exchange<'a> {
-    incoming: Incoming<'a>,
+    incoming: IncomingRequest<'a>,
     route: Route,
     requester: Requester,
     /// What earlier evaluations have found out.
@@ -56,7 +56,7 @@ pub struct Exchange<'a> {
 /// A request as it has arrived.
 #[derive(Debug)]
 #[allow(missing_docs)] // The types say it.
-pub enum Incoming<'a> {
+pub enum IncomingRequest<'a> {
     Http(Request<'a>),
     OwnedHttp(OwnedRequest),
     /// A prepared query that has found nothing in another datacenter.
@@ -103,17 +103,18 @@ pub enum Action {
     /// Reserve memory, if necessary after waiting for `timeout`. Report a failure with [`Exchange::on_refused`].
     Reserve { claim: Claim, timeout: Option<Duration> },
     /// Return all reservations, except those for [bodies](tribune_api::memory::Purpose::Bodies).
-    Release,
-    /// Call [`Exchange::evaluate`]. With a `cost`, do so in its [turn](crate::admission::FairQueue::enqueue).
+    ReleaseMemory,
+    /// Call [`Exchange::evaluate`]. With a `cost`, do so in its [turn](crate::admission::FairQueue::enqueue). It `is_new` unless
+    /// it has waited for memory.
     Evaluate { cost: Option<CostKey>, is_new: bool },
     /// Execute the task, and call [`Exchange::on_reply`].
     Execute(Box<Task>),
     /// [Count](crate::admission::Budget::hold) the first piece of the answer, and call [`Exchange::on_held`].
     Hold { answer: Answer, rank: Option<Rank> },
-    /// Report this as [`Input::Tolerated`](crate::Input::Tolerated).
+    /// Only the permissive mode permits the request. Report this text as [`Input::Tolerated`](crate::Input::Tolerated).
     Tolerate(String),
     /// Send this request in the background. It frees a list that a server holds.
-    Abandon(OwnedRequest),
+    ReleaseList(OwnedRequest),
     /// Drop the stored answers that the response proves wrong.
     Retract(Retraction),
     /// [Store](crate::fallback::Store::record) a response for an outage.
@@ -151,7 +152,7 @@ enum Source {
 impl<'a> Exchange<'a> {
     /// Begins a request that has this route.
     pub fn new(
-        incoming: Incoming<'a>,
+        incoming: IncomingRequest<'a>,
         route: Route,
         requester: Requester,
         env: &Environment<'_>,
@@ -167,7 +168,7 @@ impl<'a> Exchange<'a> {
             route,
             requester,
         };
-        if let Incoming::Query(query) = &this.incoming {
+        if let IncomingRequest::Query(query) = &this.incoming {
             this.cost = Some(CostKey::of(&cbor::encode(query), "of other datacenters"));
         } else if let Some(request) = this.incoming.http() {
             if route.may_be_costly(&request) {
@@ -201,11 +202,6 @@ impl<'a> Exchange<'a> {
     /// The request, unless it is a prepared query from another datacenter.
     pub fn request(&self) -> Option<Request<'_>> {
         self.incoming.http()
-    }
-
-    /// Its route.
-    pub const fn route(&self) -> &Route {
-        &self.route
     }
 
     /// Who waits for its response.
@@ -273,7 +269,7 @@ impl<'a> Exchange<'a> {
             && let Some(request) = self.incoming.http().filter(|it| Fetch::of(it).is_none())
         {
             let release = held::release(&request.to_owned(&env.view.context.node), &next);
-            self.actions.push_back(Action::Abandon(release));
+            self.actions.push_back(Action::ReleaseList(release));
         }
         self.begin_attempt(env);
     }
@@ -300,7 +296,7 @@ impl<'a> Exchange<'a> {
             return false;
         };
         let timeout = Some(deadline.since(env.now));
-        self.actions.extend([Action::Release, Action::Reserve { claim, timeout }]);
+        self.actions.extend([Action::ReleaseMemory, Action::Reserve { claim, timeout }]);
         true
     }
 
@@ -316,9 +312,9 @@ impl<'a> Exchange<'a> {
         };
         let arrival = Arrival { from, view: env.view, now: env.now, answers };
         let mut request = match &self.incoming {
-            Incoming::Http(request) => request.clone(),
-            Incoming::OwnedHttp(request) => request.as_request(),
-            Incoming::Query(query) => return Ok(arrival.remote_query(query, &self.attempt)),
+            IncomingRequest::Http(request) => request.clone(),
+            IncomingRequest::OwnedHttp(request) => request.as_request(),
+            IncomingRequest::Query(query) => return Ok(arrival.remote_query(query, &self.attempt)),
         };
         if let Some(tracking) = self.requester.tracking().filter(|it| it.is_inquiry()) {
             return arrival.inquiry(&request, tracking, &mut self.attempt).map(Step::Submit);
@@ -340,7 +336,7 @@ impl<'a> Exchange<'a> {
 
     fn execute(&mut self, mut step: Step, env: &Environment<'_>) {
         if self.allowance.on_step(&step, &self.route, env.view) {
-            self.actions.push_back(Action::Release);
+            self.actions.push_back(Action::ReleaseMemory);
         }
         if !self.reserve_for_answer(env) {
             return;
@@ -399,7 +395,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-impl Incoming<'_> {
+impl IncomingRequest<'_> {
     fn http(&self) -> Option<Request<'_>> {
         match self {
             Self::Http(request) => Some(request.clone()),

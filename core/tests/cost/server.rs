@@ -10,7 +10,7 @@ use tribune_api::ui::Submission;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
-use tribune_core::request::{Exchange, Incoming, Requester};
+use tribune_core::request::{Exchange, IncomingRequest, Requester};
 use tribune_core::{
     Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
 };
@@ -149,7 +149,7 @@ impl Server {
 
     /// `None`: the request waits, or the shell executes it.
     pub fn step(&mut self, request: &OwnedRequest) -> Option<Answer> {
-        let (incoming, route) = (Incoming::Http(request.as_request()), request.route());
+        let (incoming, route) = (IncomingRequest::Http(request.as_request()), request.route());
         let mut exchange = Exchange::new(
             incoming,
             route,

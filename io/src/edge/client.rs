@@ -11,10 +11,10 @@ use tribune_api::http::{OwnedRequest, Request, Response};
 use tribune_api::memory::Purpose;
 use tribune_core::Answer;
 use tribune_core::fallback::{CachedRead, Key as _, Verdict};
-use tribune_core::request::{Incoming, Requester};
+use tribune_core::request::{IncomingRequest, Requester};
 
 use super::api::Api;
-use super::exchange::{self, abandon, ask_holder, at_present};
+use super::exchange::{self, ask_holder, release_list, with_environment};
 use super::streamed::Streamed;
 use crate::http_server::{Body, Rest};
 
@@ -24,7 +24,7 @@ pub(super) async fn stream(
     route: Route,
     api: &Arc<Api>,
 ) -> Result<Streamed, Error> {
-    let incoming = Incoming::Http(request.clone());
+    let incoming = IncomingRequest::Http(request.clone());
     let exchange = &mut exchange::begin(&api.agent, incoming, route, Requester::Client);
     Ok(with_rest(exchange::run(&api.agent, exchange, Some(api)).await?, request, api))
 }
@@ -49,8 +49,12 @@ pub(super) async fn stream_cached(
 ) -> Result<Streamed, Error> {
     let (agent, fallback) = (&api.agent, &api.agent.shared().edge.http_fallback);
     let read = CachedRead::new(request, cache_control, &agent.view())?;
-    let exchange =
-        &mut exchange::begin(agent, Incoming::Http(request.clone()), route, Requester::Client);
+    let exchange = &mut exchange::begin(
+        agent,
+        IncomingRequest::Http(request.clone()),
+        route,
+        Requester::Client,
+    );
     let lookup = exchange.look_up(&read, &fallback.store(), agent.now())?;
     let mut rest = None;
     if let Some(lookup) = lookup {
@@ -63,7 +67,7 @@ pub(super) async fn stream_cached(
         };
         let served;
         (served, rest) = Box::pin(fallback.serve(&lookup, &agent.shared().view, refresh)).await;
-        at_present(agent, |env| exchange.on_served(served, rest.is_none(), env));
+        with_environment(agent, |env| exchange.on_served(served, rest.is_none(), env));
     }
     let answer = with_rest(exchange::run(agent, exchange, Some(api)).await?, request, api);
     Ok(Streamed { rest: rest.or(answer.rest), ..answer })
@@ -78,20 +82,20 @@ pub(super) fn with_rest(answer: Answer, request: &Request<'_>, api: &Arc<Api>) -
     let rest = response.next.take().map(|next| {
         let request = request.to_owned(&api.agent.view().context.node);
         let release = held::continues(&next).then(|| held::release(&request, &next));
-        Continuation { api: Arc::clone(api), request, release }.piece(next)
+        RemainingPieces { api: Arc::clone(api), request, release }.piece(next)
     });
     Streamed { response, rest }
 }
 
 /// Requests the [further pieces](Response::next) of a body.
-struct Continuation {
+struct RemainingPieces {
     api: Arc<Api>,
     request: OwnedRequest,
     /// If a server [holds](held) the list: the request that frees it, which is sent when this is dropped.
     release: Option<OwnedRequest>,
 }
 
-impl Continuation {
+impl RemainingPieces {
     fn piece(self, parameters: String) -> Rest {
         Box::pin(async move {
             tokio::task::yield_now().await;
@@ -115,10 +119,10 @@ impl Continuation {
     }
 }
 
-impl Drop for Continuation {
+impl Drop for RemainingPieces {
     fn drop(&mut self) {
         if let Some(release) = self.release.take() {
-            abandon(&self.api.agent, release);
+            release_list(&self.api.agent, release);
         }
     }
 }

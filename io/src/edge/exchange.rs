@@ -10,7 +10,7 @@ use tribune_api::http::{OwnedRequest, Request, Response};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::Answer;
-use tribune_core::request::{Action, Environment, Exchange, Incoming, Requester};
+use tribune_core::request::{Action, Environment, Exchange, IncomingRequest, Requester};
 
 use super::api::Api;
 use super::execute::execute;
@@ -20,11 +20,12 @@ use crate::handle::AgentHandle;
 /// Begins the exchange of a request.
 pub(super) fn begin<'a>(
     agent: &AgentHandle,
-    incoming: Incoming<'a>,
+    incoming: IncomingRequest<'a>,
     route: Route,
     requester: Requester,
 ) -> Exchange<'a> {
-    let mut exchange = at_present(agent, |env| Exchange::new(incoming, route, requester, env));
+    let mut exchange =
+        with_environment(agent, |env| Exchange::new(incoming, route, requester, env));
     if route.kind == Kind::Bootstrap
         && let Some(file) = &agent.view().context.acl.reset_file
     {
@@ -54,23 +55,23 @@ pub(super) async fn run(
                     Err(error) => exchange.on_refused(error),
                 }
             }
-            Action::Release => reservations.retain(Reservation::is_for_body),
+            Action::ReleaseMemory => reservations.retain(Reservation::is_for_body),
             Action::Evaluate { cost, is_new } => {
                 let _permit = edge.http_reads.permit(cost, is_new).await;
                 edge.http_reads.measure(cost, || {
-                    at_present(agent, |env| exchange.evaluate(env, &mut || agent.new_id()));
+                    with_environment(agent, |env| exchange.evaluate(env, &mut || agent.new_id()));
                 });
             }
             Action::Execute(task) => {
                 let result = execute(agent, exchange, task, api).await;
-                at_present(agent, |env| exchange.on_reply(result, env));
+                with_environment(agent, |env| exchange.on_reply(result, env));
             }
             Action::Hold { mut answer, rank } => {
                 let fits = budget.hold(answer.first_piece_mut(), rank);
-                at_present(agent, |env| exchange.on_held(answer, fits, env));
+                with_environment(agent, |env| exchange.on_held(answer, fits, env));
             }
             Action::Tolerate(text) => agent.tolerate(text),
-            Action::Abandon(request) => abandon(agent, request),
+            Action::ReleaseList(request) => release_list(agent, request),
             Action::Retract(retraction) => edge.retract(&retraction),
             Action::Record { key, asked, verdict, response } => {
                 edge.http_fallback.record(&key, asked, verdict, &response);
@@ -89,7 +90,10 @@ pub(super) async fn run(
 }
 
 /// Passes an input to an exchange, with the agent as it is now.
-pub(super) fn at_present<T>(agent: &AgentHandle, input: impl FnOnce(&Environment<'_>) -> T) -> T {
+pub(super) fn with_environment<T>(
+    agent: &AgentHandle,
+    input: impl FnOnce(&Environment<'_>) -> T,
+) -> T {
     input(&Environment {
         view: &agent.view(),
         now: agent.now(),
@@ -105,7 +109,7 @@ pub(crate) async fn answer(
     request: &Request<'_>,
     api: Option<&Api>,
 ) -> Result<Answer, Error> {
-    let incoming = Incoming::Http(request.clone());
+    let incoming = IncomingRequest::Http(request.clone());
     run(agent, &mut begin(agent, incoming, request.route(), Requester::Internal), api).await
 }
 
@@ -130,7 +134,7 @@ pub(super) fn ask_holder(
 }
 
 /// Frees a list at its server. If this request is not sent or fails, the server does that later by itself.
-pub(super) fn abandon(agent: &AgentHandle, release: OwnedRequest) {
+pub(super) fn release_list(agent: &AgentHandle, release: OwnedRequest) {
     if let Ok(runtime) = Handle::try_current() {
         runtime.spawn(ask_holder(agent.clone(), release));
     }

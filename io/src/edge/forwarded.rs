@@ -19,7 +19,7 @@ use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 use tribune_core::admission::{Claim, Origin};
-use tribune_core::request::{Incoming, Requester};
+use tribune_core::request::{IncomingRequest, Requester};
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
@@ -177,7 +177,8 @@ async fn answer(
         Request::Http(it) => answer_http(agent, sender, &it.as_request(), route, recipient).await,
         Request::Tracked(_) => unreachable!("the tracking is detached"),
         Request::Query(query) => {
-            let (incoming, requester) = (Incoming::Query(query), sender.requester(recipient));
+            let (incoming, requester) =
+                (IncomingRequest::Query(query), sender.requester(recipient));
             let mut exchange = Box::new(exchange::begin(agent, incoming, route, requester));
             Box::pin(exchange::run(agent, &mut exchange, None)).await
         }
@@ -231,7 +232,8 @@ async fn answer_http(
     {
         return Ok(response.into());
     }
-    let (incoming, requester) = (Incoming::Http(request.clone()), sender.requester(recipient));
+    let (incoming, requester) =
+        (IncomingRequest::Http(request.clone()), sender.requester(recipient));
     let exchange = &mut exchange::begin(agent, incoming, route, requester);
     let answering = pin!(exchange::run(agent, exchange, None));
     // They have also had the write that an inquiry is about.

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use tokio::time::timeout;
-use tribune_api::endpoint::Body;
+use tribune_api::endpoint::BodyFormat;
 use tribune_api::error::Error;
 use tribune_api::memory::Purpose;
 use tribune_base::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) struct BodyLimit {
 /// Reads the body of a request, which has this `format`. A long one comes with its reservation.
 pub(crate) async fn read_body(
     body: &mut Incoming,
-    format: Body,
+    format: BodyFormat,
     limit: BodyLimit,
     budget: &MemoryBudget,
 ) -> Result<(Bytes, Option<Reservation>), Error> {

@@ -10,8 +10,10 @@ pub struct Properties {
     pub cost: Cost,
     /// Which limits a request yields to.
     pub priority: Priority,
-    /// How the body is read, and how long it may be.
-    pub body: Body,
+    /// How the body is read.
+    pub body: BodyFormat,
+    /// How many bytes it may have, unless its format says otherwise.
+    pub body_len_max: u32,
     /// What an answer lists, if an agent may keep it for `?cached`.
     pub cached: Option<Listing>,
     /// Whether a request waits for changes even without an index.
@@ -42,6 +44,8 @@ pub enum Kind {
     Bootstrap,
     /// The token of the request itself.
     OwnToken,
+    /// A token that this agent uses.
+    AgentToken,
     /// The rules of a token, for a client agent.
     TokenRules,
     /// The changes of tokens, for a client agent.
@@ -73,15 +77,15 @@ pub enum Priority {
     /// All of them.
     Normal,
     /// All but the rate limit of a server as a whole, which protects the replicated state.
-    Local,
+    ExemptFromServerRate,
     /// Neither that limit nor the queues of costly and large requests. Operators need these endpoints under overload.
     Essential,
 }
 
-/// The format of a request's body. Unless a variant names another limit, it may have 4 MiB.
+/// The format of a request's body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
-pub enum Body {
+pub enum BodyFormat {
     /// JSON, with limits on its values and its depth.
     Json,
     /// The same, but mostly one text: the output of a check.
@@ -126,7 +130,8 @@ impl Properties {
         kind: Kind::General,
         cost: Cost::Rows,
         priority: Priority::Normal,
-        body: Body::Json,
+        body: BodyFormat::Json,
+        body_len_max: 4 << 20,
         cached: None,
         always_blocks: false,
         needs_acl: false,

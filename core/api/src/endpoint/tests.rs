@@ -70,8 +70,9 @@ fn an_endpoint_that_only_the_original_has_is_not_a_404() {
 
 #[test]
 fn without_access_control_its_endpoints_are_refused() {
-    for path in ["/v1/acl/tokens", "/v1/agent/token/default"] {
-        let request = Request::new(Method::Get, path, "", Default::default());
+    let all = all().filter(|it| it.1.starts_with("/v1/acl/"));
+    for (method, path) in all.chain([(Method::Get, "/v1/agent/token/default")]) {
+        let request = Request::new(method, path, "", Default::default());
         let plan =
             request.route().try_plan(&request, &Caller::UNRESTRICTED, &Context::new("dc1", "n1"));
         assert!(matches!(plan, Err(Error::NoAcl)), "{path}");

@@ -18,7 +18,7 @@ use tribune_state::Status;
 
 pub(crate) use self::render::AgentService;
 use crate::ask::{Ask, parse_bool};
-use crate::endpoint::{Body, Endpoint, Priority, Properties};
+use crate::endpoint::{BodyFormat, Endpoint, Kind, Priority, Properties};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Plan, PoolCall};
 use crate::v1::acl::{AgentToken, Credential};
@@ -101,12 +101,16 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Put.at("/v1/agent/check/warn/", |ask| report(ask, Status::Warning)),
     Put.at("/v1/agent/check/fail/", |ask| report(ask, Status::Critical)),
     Put.at("/v1/agent/check/update/", update_check)
-        .with(Properties { body: Body::CheckOutput, ..DEFAULT }),
+        .with(Properties { body: BodyFormat::CheckOutput, ..DEFAULT }),
     Get.at("/v1/agent/metrics", metrics::metrics).with(ESSENTIAL),
     Get.at("/v1/agent/metrics/stream", metrics::stream)
         .with(Properties { always_blocks: true, ..ESSENTIAL }),
     Get.at("/v1/agent/monitor", log::monitor).with(Properties { always_blocks: true, ..DEFAULT }),
-    Put.at("/v1/agent/token/", set_token).with(Properties { needs_acl: true, ..DEFAULT }),
+    Put.at("/v1/agent/token/", set_token).with(Properties {
+        kind: Kind::AgentToken,
+        needs_acl: true,
+        ..DEFAULT
+    }),
     Put.at("/v1/agent/leave", |_| plan(AgentCall::Leave)),
     Put.at("/v1/agent/reload", |_| plan(AgentCall::Reload)),
     Put.at("/v1/agent/join/", |ask| {
@@ -120,7 +124,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 /// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties =
-    Properties { priority: Priority::Local, ..Properties::DEFAULT };
+    Properties { priority: Priority::ExemptFromServerRate, ..Properties::DEFAULT };
 const ESSENTIAL: Properties = Properties { priority: Priority::Essential, ..DEFAULT };
 
 /// A request about the agent itself, which [`perform`] executes. `pretty`: the client wants

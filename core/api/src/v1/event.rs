@@ -13,7 +13,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 
 use crate::ask::Ask;
-use crate::endpoint::{Body, Endpoint, Properties};
+use crate::endpoint::{BodyFormat, Endpoint, Properties};
 use crate::plan::{Plan, PoolCall};
 use crate::regexp::compile;
 use crate::wire::error::Error;
@@ -22,7 +22,8 @@ use crate::wire::http::Response;
 use crate::wire::json::{Base64, Json, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    Put.at("/v1/event/fire/", fire).with(Properties { body: Body::Other, ..Properties::DEFAULT }),
+    Put.at("/v1/event/fire/", fire)
+        .with(Properties { body: BodyFormat::Other, ..Properties::DEFAULT }),
     Get.at("/v1/event/list", list),
 ];
 

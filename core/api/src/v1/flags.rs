@@ -57,8 +57,11 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 ];
 
 /// The properties of the endpoints above.
-pub(crate) const DEFAULT: Properties =
-    Properties { kind: endpoint::Kind::Flags, body: endpoint::Body::Other, ..Properties::DEFAULT };
+pub(crate) const DEFAULT: Properties = Properties {
+    kind: endpoint::Kind::Flags,
+    body: endpoint::BodyFormat::Other,
+    ..Properties::DEFAULT
+};
 
 /// The evaluation of one flag, or of all flags of a set.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

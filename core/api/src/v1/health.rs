@@ -24,8 +24,7 @@ use crate::wire::json::{Json, Object, Or, Render, fields, object};
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/health/service/", |ask| service(ask, Route::Direct)).with(HEALTH),
     Get.at("/v1/health/connect/", |ask| service(ask, Route::Connect)).with(HEALTH),
-    Get.at("/v1/health/ingress/", |ask| service(ask, Route::Ingress))
-        .with(Properties::cached(Listing::Other)),
+    Get.at("/v1/health/ingress/", |ask| service(ask, Route::Ingress)),
     Get.at("/v1/health/checks/", |ask| {
         let service = ask.name("Missing service name")?;
         ask.list(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
@@ -40,9 +39,11 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let state = ask.name("Missing check state")?;
         ask.list(Query::InState { state, selection: ask.selection(Rows::Checks)? })
     })
-    .with_each(|state| if state == "any" { CHECKS } else { IN_STATE }),
+    .with_by_remainder(|state| if state == "any" { CHECKS } else { IN_STATE }),
 ];
 
+/// The properties of the endpoints above that name none.
+pub(crate) const DEFAULT: Properties = Properties::cached(Listing::Other);
 const HEALTH: Properties = Properties::cached(Listing::Health);
 const CHECKS: Properties = Properties::cached(Listing::Checks);
 const IN_STATE: Properties = Properties::cached(Listing::ChecksInState);

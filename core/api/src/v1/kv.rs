@@ -11,7 +11,7 @@ use tribune_state::kv::{self, Command, Entry};
 use tribune_state::{Snapshot, Topic};
 
 use crate::ask::Ask;
-use crate::endpoint::{Body, Cost, Endpoint, Kind, Listing, Properties};
+use crate::endpoint::{BodyFormat, Cost, Endpoint, Kind, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
 use crate::v1::session;
@@ -33,7 +33,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 pub(crate) const DEFAULT: Properties = Properties {
     kind: Kind::Key,
     cost: Cost::Key,
-    body: Body::Value,
+    body: BodyFormat::Value,
     ..Properties::cached(Listing::Keys)
 };
 

@@ -19,7 +19,7 @@ use tribune_state::restore::{Command, Part};
 
 pub use self::upload::{Upload, UploadAction};
 use crate::ask::Ask;
-use crate::endpoint::{Body, Endpoint, Kind, Properties};
+use crate::endpoint::{BodyFormat, Endpoint, Kind, Properties};
 use crate::plan::{Plan, Read, WriteAnswer};
 use crate::v1::agent::at_agent;
 use crate::v1::kv;
@@ -34,7 +34,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] =
 
 /// The properties of the endpoints above.
 pub(crate) const DEFAULT: Properties =
-    Properties { kind: Kind::Backup, body: Body::Archive, ..Properties::DEFAULT };
+    Properties { kind: Kind::Backup, body: BodyFormat::Archive, ..Properties::DEFAULT };
 
 /// A step of the download of a backup.
 #[derive(Clone, Debug)]

@@ -40,7 +40,7 @@ pub enum Action {
     /// Send the response of the last evaluation.
     Respond,
     /// Send a response that recursors may replace or add to.
-    Complete(Resolution),
+    RespondViaRecursors(Resolution),
 }
 
 /// What other agents have contributed to a response.
@@ -93,7 +93,7 @@ impl Exchange {
             }
         };
         self.awaited = Some(elsewhere);
-        action.unwrap_or(Action::Complete(Resolution::Local))
+        action.unwrap_or(Action::RespondViaRecursors(Resolution::Local))
     }
 
     /// The call has ended.
@@ -102,25 +102,29 @@ impl Exchange {
         if let Some(Elsewhere::Datacenter(name)) = &awaited {
             self.headers.push(repeated::origin(name.clone(), result.is_ok()));
         }
-        Action::Complete(match (awaited, result.map(|it| Response::from(Answer::from(it)))) {
-            (Some(Elsewhere::Leader | Elsewhere::View(_)), Ok(_)) => {
-                self.attempt = self.attempt.confirmed(view);
-                return Action::Evaluate;
-            }
-            (Some(Elsewhere::Server | Elsewhere::Datacenter(_)), Ok(response)) => {
-                Resolution::Remote(response.body)
-            }
-            (Some(Elsewhere::Datacenter(_)), Err(error)) if error != Error::NoPathToDatacenter => {
-                Resolution::Failure
-            }
-            (Some(Elsewhere::Query(_)), Ok(response))
-                if response.outcome() == Outcome::Answered
-                    && let Ok(rows) = Rows::decode(&response.body) =>
-            {
-                self.headers = response.headers;
-                Resolution::Instances(rows)
-            }
-            _ => Resolution::Local,
-        })
+        Action::RespondViaRecursors(
+            match (awaited, result.map(|it| Response::from(Answer::from(it)))) {
+                (Some(Elsewhere::Leader | Elsewhere::View(_)), Ok(_)) => {
+                    self.attempt = self.attempt.confirmed(view);
+                    return Action::Evaluate;
+                }
+                (Some(Elsewhere::Server | Elsewhere::Datacenter(_)), Ok(response)) => {
+                    Resolution::Remote(response.body)
+                }
+                (Some(Elsewhere::Datacenter(_)), Err(error))
+                    if error != Error::NoPathToDatacenter =>
+                {
+                    Resolution::Failure
+                }
+                (Some(Elsewhere::Query(_)), Ok(response))
+                    if response.outcome() == Outcome::Answered
+                        && let Ok(rows) = Rows::decode(&response.body) =>
+                {
+                    self.headers = response.headers;
+                    Resolution::Instances(rows)
+                }
+                _ => Resolution::Local,
+            },
+        )
     }
 }

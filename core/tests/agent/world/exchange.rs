@@ -31,8 +31,8 @@ pub fn advance(
             Action::Tolerate(text) => return Progress::Tolerate(text),
             Action::Respond(result) => return Progress::Respond(result.into()),
             Action::Reserve { .. }
-            | Action::Release
-            | Action::Abandon(_)
+            | Action::ReleaseMemory
+            | Action::ReleaseList(_)
             | Action::Retract(_)
             | Action::Record { .. } => {}
         }

@@ -10,7 +10,7 @@ use tribune_api::plan::Read;
 use tribune_api::query::QuerySource;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
-use tribune_core::request::{Exchange, Incoming, Requester};
+use tribune_core::request::{Exchange, IncomingRequest, Requester};
 use tribune_core::rpc::{self, Recipient};
 use tribune_core::{Answer, Call, Input, Reply, RequestId, Step, Tracking};
 use tribune_state::Command;
@@ -97,8 +97,8 @@ impl World {
             None => Requester::Internal,
         };
         let (route, incoming) = match request {
-            rpc::Request::Http(request) => (request.route(), Incoming::OwnedHttp(request)),
-            rpc::Request::Query(query) => (Route::NONE, Incoming::Query(query)),
+            rpc::Request::Http(request) => (request.route(), IncomingRequest::OwnedHttp(request)),
+            rpc::Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
             rpc::Request::Tracked(_) => unreachable!("the tracking is detached"),
             rpc::Request::Report | rpc::Request::ReportFor(_) => panic!("only processes diagnose"),
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),

@@ -22,7 +22,7 @@ use super::wire::{self, ReceivedQuestion, Transport, caller_at};
 use crate::handle::AgentHandle;
 
 /// A response from the data of this agent, and where a better one may be.
-pub(super) struct Evaluated {
+pub(super) struct LocalResponse {
     pub(super) body: Bytes,
     pub(super) elsewhere: Option<Elsewhere>,
 }
@@ -32,15 +32,15 @@ pub(super) async fn evaluate<S: Source>(
     source: &Arc<S>,
     question: &ReceivedQuestion,
     found: Option<&Rows>,
-) -> Evaluated {
+) -> LocalResponse {
     let mut responder =
         Responder::new(Arc::clone(source), source.agent().map_or(0, AgentHandle::draw));
     let (caller, mut response) = (caller_at(question.from), Vec::new());
     let ReceivedQuestion { packet, transport, .. } = question;
     let compute = || responder.respond(packet, *transport, &caller, found, &mut response);
     match Cost::of(&**source, packet).in_turn(compute).await {
-        Some(_) => Evaluated { body: response.into(), elsewhere: responder.elsewhere() },
-        None => Evaluated { body: failure(question, &source.config()), elsewhere: None },
+        Some(_) => LocalResponse { body: response.into(), elsewhere: responder.elsewhere() },
+        None => LocalResponse { body: failure(question, &source.config()), elsewhere: None },
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn evaluate<S: Source>(
 pub(super) async fn resolve(
     source: &impl Source,
     question: &ReceivedQuestion,
-    mut last: Evaluated,
+    mut last: LocalResponse,
 ) -> Response {
     let (config, recursion) = (source.config(), source.recursion());
     if last.elsewhere.is_none() {
@@ -76,12 +76,12 @@ pub(super) async fn resolve(
                 exchange.on_reply(result, &agent.view())
             }
             Action::Respond => return plain(last.body),
-            Action::Complete(Resolution::Local) => break last.body,
-            Action::Complete(Resolution::Remote(body)) => break body,
-            Action::Complete(Resolution::Instances(found)) => {
+            Action::RespondViaRecursors(Resolution::Local) => break last.body,
+            Action::RespondViaRecursors(Resolution::Remote(body)) => break body,
+            Action::RespondViaRecursors(Resolution::Instances(found)) => {
                 break evaluate(&catalog(&exchange), question, Some(&found)).await.body;
             }
-            Action::Complete(Resolution::Failure) => break failure(question, &config),
+            Action::RespondViaRecursors(Resolution::Failure) => break failure(question, &config),
         };
     };
     let body = recursor::complete(recursion, question, &config, body).await;

@@ -14,7 +14,7 @@ use tracing::debug;
 use tribune_base::rng::Rng;
 
 use super::costly::Cost;
-use super::exchange::{Evaluated, resolve};
+use super::exchange::{LocalResponse, resolve};
 use super::recursor::failure;
 use super::responder::Responder;
 use super::source::Source;
@@ -121,7 +121,8 @@ async fn answer<S: Source>(
     }
     if let elsewhere @ Some(_) = responder.elsewhere() {
         let question = question();
-        let first = Evaluated { body: Bytes::copy_from_slice(&responses[start + 2..]), elsewhere };
+        let first =
+            LocalResponse { body: Bytes::copy_from_slice(&responses[start + 2..]), elsewhere };
         responses.truncate(start);
         in_progress.spawn(async move { resolve(&*source, &question, first).await.body });
         return;

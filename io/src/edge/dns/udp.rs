@@ -13,7 +13,7 @@ use tribune_api::agent::Timer;
 use tribune_core::admission::SLOW_READ;
 
 use super::costly::Cost;
-use super::exchange::{Evaluated, evaluate, resolve};
+use super::exchange::{LocalResponse, evaluate, resolve};
 use super::responder::Responder;
 use super::source::Source;
 use super::wire::{ReceivedQuestion, Transport, caller_at};
@@ -63,7 +63,7 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
             match (cost.measure(compute), responder.elsewhere()) {
                 (false, _) => {}
                 (true, elsewhere @ Some(_)) => {
-                    answer_later(Some(Evaluated {
+                    answer_later(Some(LocalResponse {
                         body: Bytes::copy_from_slice(response),
                         elsewhere,
                     }));
@@ -89,7 +89,7 @@ fn spawn_answer<U: Socket, S: Source>(
     socket: Arc<U>,
     asked: Asked,
     question: ReceivedQuestion,
-    begun: Option<Evaluated>,
+    begun: Option<LocalResponse>,
 ) {
     // Costly questions leave room for the others.
     if FORWARDS_MAX / if begun.is_some() { 1 } else { 2 } <= tasks.len() {

@@ -10,7 +10,7 @@ use http::{HeaderValue, Version, header};
 use hyper::body::{Body as _, Incoming};
 use tracing::debug;
 use tribune_api::agent::Counter;
-use tribune_api::endpoint::{Body, Kind, Route, without_acl_id};
+use tribune_api::endpoint::{BodyFormat, Kind, Route, without_acl_id};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
 use tribune_api::memory::Purpose;
@@ -51,12 +51,12 @@ pub(super) fn handle(
     let may_wait = route.may_block(query) || route.may_queue(query);
     let response = Box::pin(async move {
         let mut _reservation = None;
-        let payload = if route.body == Body::Archive && head.method == Method::Put {
+        let payload = if route.body == BodyFormat::Archive && head.method == Method::Put {
             Payload::Backup(body)
         } else if body.is_end_stream() {
             Payload::Read(Bytes::new())
         } else {
-            match read_body(&mut body, route.body, body_limit(route.body, &api), api.agent.budget())
+            match read_body(&mut body, route.body, body_limit(&route, &api), api.agent.budget())
                 .await
             {
                 Ok((bytes, reservation)) => {
@@ -86,12 +86,12 @@ pub(super) fn handle(
     Responding { response, may_wait }
 }
 
-fn body_limit(body: Body, api: &Api) -> BodyLimit {
-    if body == Body::Value {
+fn body_limit(route: &Route, api: &Api) -> BodyLimit {
+    if route.body == BodyFormat::Value {
         let max = api.agent.view().context.kv_value_max as u64;
         return BodyLimit { max, setting: "limits.kv_max_value_size" };
     }
-    BodyLimit { max: 4 << 20, setting: "This release, and no configuration," }
+    BodyLimit { max: route.body_len_max.into(), setting: "This release, and no configuration," }
 }
 
 /// Processes a request. Every error becomes a response.
@@ -143,14 +143,12 @@ async fn respond(
             if let Payload::Backup(backup) = payload {
                 return Ok(Box::pin(restore::restore(&request, backup, api)).await.into());
             }
+            if is_page {
+                let page = Box::pin(ui::answer(&request, route.kind, head, api)).await;
+                return Ok(client::with_rest(page, &request, api));
+            }
             let start = api.agent.now();
-            let answer = if is_page {
-                Ok(client::with_rest(
-                    Box::pin(ui::answer(&request, route.kind, head, api)).await,
-                    &request,
-                    api,
-                ))
-            } else if cached::may_be_asked(request.query) {
+            let answer = if cached::may_be_asked(request.query) {
                 let cache_control = head.text(Field::CacheControl);
                 Box::pin(client::stream_cached(&request, route, cache_control, api)).await
             } else {

@@ -83,8 +83,16 @@ impl Server {
                 Output::Ask(query) => {
                     state.queries.insert(query.id, self.spawn(*query));
                 }
-                Output::Cancel(id) => state.queries.remove(&id).iter().for_each(AbortHandle::abort),
-                Output::Wake(id) => state.streams.get(&id).iter().for_each(|it| it.notify_one()),
+                Output::Cancel(id) => {
+                    if let Some(query) = state.queries.remove(&id) {
+                        query.abort();
+                    }
+                }
+                Output::Wake(id) => {
+                    if let Some(stream) = state.streams.get(&id) {
+                        stream.notify_one();
+                    }
+                }
                 Output::Warn { subject, problem } => self.warn(&subject, &problem),
             }
         }

@@ -11,7 +11,7 @@ use tribune_api::http::Response;
 use tribune_api::plan::{self, Plan};
 use tribune_base::id::Index;
 use tribune_base::time::Instant;
-use tribune_core::request::{Action, Environment, Exchange, Incoming, Requester, Task};
+use tribune_core::request::{Action, Environment, Exchange, IncomingRequest, Requester, Task};
 use tribune_core::rpc::{Recipient, Request};
 use tribune_core::{Answer, Input, RenderJob, Rendered, Reply, RequestId, Step, View};
 
@@ -52,7 +52,7 @@ impl Host {
     }
 
     /// Passes an input to an exchange, with the agent as it is now.
-    pub(super) fn at_present<T>(&mut self, input: impl FnOnce(&Environment<'_>) -> T) -> T {
+    pub(super) fn with_environment<T>(&mut self, input: impl FnOnce(&Environment<'_>) -> T) -> T {
         input(&Environment {
             view: &self.view(),
             now: self.shell.now,
@@ -102,16 +102,16 @@ impl World {
         let (route, incoming) = match request {
             Request::Http(it) => {
                 cached = (is_client && cached::may_be_asked(&it.query)).then(|| it.clone());
-                (it.route(), Incoming::OwnedHttp(it))
+                (it.route(), IncomingRequest::OwnedHttp(it))
             }
-            Request::Query(query) => (Route::NONE, Incoming::Query(query)),
+            Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
             Request::Tracked(_) | Request::Dns(_) | Request::Report | Request::ReportFor(_) => {
                 unreachable!("{request:?} has no exchange")
             }
         };
         let it = InProgress {
             exchange: self.hosts[n]
-                .at_present(|env| Exchange::new(incoming, route, requester, env)),
+                .with_environment(|env| Exchange::new(incoming, route, requester, env)),
             reservations: Vec::new(),
             deferred: None,
             start,
@@ -168,7 +168,7 @@ impl World {
                         Err(error) => it.exchange.on_refused(error),
                     }
                 }
-                Action::Release => it.reservations.retain(Reservation::is_for_body),
+                Action::ReleaseMemory => it.reservations.retain(Reservation::is_for_body),
                 Action::Evaluate { .. } => self.evaluate(n, &mut it),
                 Action::Execute(task) => {
                     let reserve = |claim| host.shell.memory.try_reserve(host.shell.now, claim);
@@ -177,17 +177,21 @@ impl World {
                             it.reservations.extend(reservation);
                             return self.execute_task(n, sender, it, *task);
                         }
-                        Err(error) => host.at_present(|env| it.exchange.on_reply(Err(error), env)),
+                        Err(error) => {
+                            host.with_environment(|env| it.exchange.on_reply(Err(error), env))
+                        }
                     }
                 }
                 Action::Hold { mut answer, rank } => {
                     let held = host.shell.memory.hold(answer.first_piece_mut().len(), rank);
-                    host.at_present(|env| it.exchange.on_held(answer, held.is_some(), env));
+                    host.with_environment(|env| it.exchange.on_held(answer, held.is_some(), env));
                     it.reservations.retain(Reservation::is_for_body);
                     it.reservations.extend(held);
                 }
                 Action::Tolerate(text) => host.handle(Input::Tolerated(text)),
-                Action::Abandon(request) => unreachable!("no server holds a list for {request:?}"),
+                Action::ReleaseList(request) => {
+                    unreachable!("no server holds a list for {request:?}")
+                }
                 Action::Retract(retraction) => host.change_store(|it| it.retract(&retraction)),
                 Action::Record { key, asked, verdict, response } => {
                     host.record(&key, asked, verdict, &response);
@@ -204,7 +208,7 @@ impl World {
         let (view, id) = (self.hosts[n].view(), self.hosts[n].new_id(n));
         self.access.on_view(it.client(), &view, false);
         it.index = view.snapshot.index();
-        self.hosts[n].at_present(|env| it.exchange.evaluate(env, &mut || id));
+        self.hosts[n].with_environment(|env| it.exchange.evaluate(env, &mut || id));
         it.rendered = Some((view, self.hosts[n].shell.now));
     }
 
@@ -256,7 +260,7 @@ impl World {
             Err(_) => false,
         };
         it.reservations.retain(|it| !it.is_for_task());
-        self.hosts[n].at_present(|env| it.exchange.on_reply(result, env));
+        self.hosts[n].with_environment(|env| it.exchange.on_reply(result, env));
         self.drive(n, sender, it, Some(id));
     }
 

@@ -77,7 +77,7 @@ impl World {
                 return self.respond(n, sender, Ok(Response::text(500, "SERVFAIL")));
             }
             Action::Respond => {}
-            action @ (Action::Evaluate | Action::Complete(_)) => {
+            action @ (Action::Evaluate | Action::RespondViaRecursors(_)) => {
                 unreachable!("no question needs {action:?}")
             }
         }

@@ -18,13 +18,13 @@ use super::{HostEvent, Sender, World};
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    account: Rc<RefCell<Account>>,
+    shared: Rc<RefCell<SharedBudget>>,
     waiting: BTreeMap<Ticket, (RequestId, Claim)>,
     readers: Vec<SlowReader>,
 }
 
 #[derive(Debug, Default)]
-struct Account {
+struct SharedBudget {
     budget: Budget,
     /// The number of reservations that exist.
     count: usize,
@@ -33,7 +33,7 @@ struct Account {
 
 /// A part of the budget, which returns when this is dropped.
 #[derive(Debug)]
-pub(super) struct Reservation(Rc<RefCell<Account>>, Part);
+pub(super) struct Reservation(Rc<RefCell<SharedBudget>>, Part);
 
 #[derive(Debug)]
 enum Part {
@@ -51,26 +51,26 @@ struct SlowReader {
 
 impl Memory {
     pub(super) fn new(max: usize) -> Self {
-        let account = Account { budget: Budget::new(max), ..Account::default() };
-        Self { account: Rc::new(account.into()), ..Self::default() }
+        let shared = SharedBudget { budget: Budget::new(max), ..SharedBudget::default() };
+        Self { shared: Rc::new(shared.into()), ..Self::default() }
     }
 
     pub(super) fn max(&self) -> usize {
-        self.account.borrow().budget.ledger().max()
+        self.shared.borrow().budget.ledger().max()
     }
 
     pub(super) fn try_reserve(&self, now: Instant, claim: Claim) -> Result<Reservation, Error> {
-        self.account.borrow_mut().budget.try_reserve(now, claim, 0, HEAP)?;
+        self.shared.borrow_mut().budget.try_reserve(now, claim, 0, HEAP)?;
         Ok(self.granted(Part::Claim(claim)))
     }
 
     /// Counts an answer of `len` bytes. `None`: it does not fit.
     pub(super) fn hold(&self, len: usize, rank: Option<Rank>) -> Option<Reservation> {
-        let mut account = self.account.borrow_mut();
-        account.last_buffer += 1;
-        let id = BufferId(account.last_buffer);
-        let fits = account.budget.hold(id, len, rank, HEAP);
-        drop(account);
+        let mut shared = self.shared.borrow_mut();
+        shared.last_buffer += 1;
+        let id = BufferId(shared.last_buffer);
+        let fits = shared.budget.hold(id, len, rank, HEAP);
+        drop(shared);
         fits.then(|| self.granted(Part::Answer(id)))
     }
 
@@ -88,23 +88,23 @@ impl Memory {
     }
 
     pub(super) fn cache_len_max(&self) -> usize {
-        self.account.borrow().budget.cache_len_max()
+        self.shared.borrow().budget.cache_len_max()
     }
 
     pub(super) fn set_cache_len(&self, len: usize) {
-        self.account.borrow_mut().budget.set_cache_len(len);
+        self.shared.borrow_mut().budget.set_cache_len(len);
     }
 
     /// Decides the claim of a request at its deadline, unless it is decided.
     pub(super) fn expire(&self, now: Instant, id: RequestId) {
         if let Some((ticket, _)) = self.waiting.iter().find(|it| it.1.0 == id) {
-            self.account.borrow_mut().budget.expire(now, *ticket, HEAP);
+            self.shared.borrow_mut().budget.expire(now, *ticket, HEAP);
         }
     }
 
     fn granted(&self, part: Part) -> Reservation {
-        self.account.borrow_mut().count += 1;
-        Reservation(Rc::clone(&self.account), part)
+        self.shared.borrow_mut().count += 1;
+        Reservation(Rc::clone(&self.shared), part)
     }
 
     /// Drops the readers that have finished or must give way, and returns what follows from all changes.
@@ -112,9 +112,9 @@ impl Memory {
         let mark = |at| Mark { at, written: 0 };
         self.readers.retain(|it| {
             let reader = Reader::new(mark(it.since));
-            now < it.until && !self.account.borrow().budget.drops_reader(mark(now), &reader)
+            now < it.until && !self.shared.borrow().budget.drops_reader(mark(now), &reader)
         });
-        let budget = &mut self.account.borrow_mut().budget;
+        let budget = &mut self.shared.borrow_mut().budget;
         if budget.has_waiters() {
             budget.advance(now, HEAP);
         }
@@ -123,10 +123,10 @@ impl Memory {
 
     /// The violated invariant, if there is one. `has_refused`: a claim has just been refused.
     fn check(&self, now: Instant, has_refused: bool) -> Option<(&'static str, String)> {
-        let account = self.account.borrow();
-        let ledger = account.budget.ledger();
+        let shared = self.shared.borrow();
+        let ledger = shared.budget.ledger();
         let is_leaked = |it: &Purpose| *it != Purpose::Cache && ledger.used(*it) != 0;
-        if account.count == 0 && Purpose::ALL.iter().any(is_leaked) {
+        if shared.count == 0 && Purpose::ALL.iter().any(is_leaked) {
             return Some(("AD-1", format!("without reservations, the budget is {ledger:?}")));
         }
         for (_, claim) in self.waiting.values() {
@@ -153,11 +153,11 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut account = self.0.borrow_mut();
-        account.count -= 1;
+        let mut shared = self.0.borrow_mut();
+        shared.count -= 1;
         match self.1 {
-            Part::Claim(claim) => account.budget.resize(claim.purpose, claim.len, 0),
-            Part::Answer(id) => account.budget.release(id),
+            Part::Claim(claim) => shared.budget.resize(claim.purpose, claim.len, 0),
+            Part::Answer(id) => shared.budget.release(id),
         }
     }
 }
@@ -173,7 +173,7 @@ impl World {
     ) {
         let id = self.hosts[n].suspend(sender, it);
         let memory = &mut self.hosts[n].shell.memory;
-        let ticket = memory.account.borrow_mut().budget.enqueue(claim);
+        let ticket = memory.shared.borrow_mut().budget.enqueue(claim);
         memory.waiting.insert(ticket, (id, claim));
         self.schedule(n, self.now + timeout, HostEvent::ClaimExpired(id));
     }

@@ -9,7 +9,7 @@ use tribune_ui::{Links, form_encoded, segment};
 use super::form::Fields;
 use super::sign_on::{RETURN, SIGN_ON};
 use super::{Path, html, see_other};
-use crate::endpoint::{Body, Kind, Properties};
+use crate::endpoint::{BodyFormat, Kind, Properties};
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method, Request, Response};
 
@@ -159,7 +159,7 @@ pub(super) fn properties(rest: &str) -> Properties {
     } else {
         Kind::Page
     };
-    Properties { kind, body: Body::Form, is_login: is(SIGN_ON), ..Properties::DEFAULT }
+    Properties { kind, body: BodyFormat::Form, is_login: is(SIGN_ON), ..Properties::DEFAULT }
 }
 
 /// Cookies ignore ports, so agents of two datacenters on one host need different names.

@@ -55,7 +55,7 @@ impl Submission {
     pub fn parse(request: &Request<'_>, context: &Context) -> Option<Result<Self, Error>> {
         let path = Path::parse(request.path).filter(|_| request.method == Method::Post)?;
         if let Err(exceeded) =
-            limits::check_request(request, crate::endpoint::Body::Form, &context.limits)
+            limits::check_request(request, crate::endpoint::BodyFormat::Form, &context.limits)
         {
             return Some(Err(exceeded.into()));
         }

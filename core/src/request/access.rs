@@ -164,10 +164,8 @@ impl<A: Answers> Arrival<'_, A> {
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
-        if plan.grants_access()
-            && let Some(strict) = caller.strict()
-        {
-            caller = strict;
+        if plan.grants_access() {
+            caller = caller.strict().unwrap_or(caller);
         }
         if let Some(refusal) = plan.refusal(&caller, state, context) {
             // The agent's own endpoints do not wait for a leader.

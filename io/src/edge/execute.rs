@@ -58,17 +58,17 @@ fn admit(
 }
 
 async fn perform(agent: &AgentHandle, task: Box<Task>, api: Option<&Api>) -> Result<Reply, Error> {
-    let timer = match &task.step {
-        Step::Submit(call) if !matches!(call, Call::Agent(..)) => meter::write_timer(call),
+    if !matches!(&task.step, Step::Submit(call) if !matches!(call, Call::Agent(..))) {
         // Few requests come here, and the futures of the others stay small.
-        _ => return Box::pin(perform_in_process(agent, *task, api)).await,
-    };
-    let (start, submitted) = {
+        return Box::pin(perform_in_process(agent, *task, api)).await;
+    }
+    let (timer, start, submitted) = {
         let Task { step: Step::Submit(call), wait_max, .. } = *task else {
             unreachable!("see above")
         };
         agent.meter().count(Counter::RpcQuery, matches!(call, Call::Read { .. }).into());
-        (timer.map(|_| agent.now()), agent.submit_within(call, wait_max))
+        let timer = meter::write_timer(&call);
+        (timer, timer.map(|_| agent.now()), agent.submit_within(call, wait_max))
     };
     let mut reply = submitted.await;
     if let (Some(timer), Some(start)) = (timer, start) {

@@ -178,7 +178,7 @@ impl World {
                             return self.execute_task(n, sender, it, *task);
                         }
                         Err(error) => {
-                            host.with_environment(|env| it.exchange.on_reply(Err(error), env))
+                            host.with_environment(|env| it.exchange.on_reply(Err(error), env));
                         }
                     }
                 }

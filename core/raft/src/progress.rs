@@ -61,6 +61,8 @@ pub(crate) struct OutgoingSnapshot {
     pub(crate) len: Option<u64>,
     /// When the peer last confirmed a piece, or the leader last started again after the confirmed part.
     pub(crate) progressed_at: Instant,
+    /// When the leader last went back to a smaller offset that the peer had reported.
+    pub(crate) rewound_at: Option<Instant>,
     /// The caller could not read the snapshot. The leader tries again when the peer answers a heartbeat.
     pub(crate) is_unavailable: bool,
 }

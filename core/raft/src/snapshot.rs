@@ -61,6 +61,7 @@ impl OutgoingSnapshot {
             requested: 0,
             len: None,
             progressed_at: now,
+            rewound_at: None,
             is_unavailable: false,
         }
     }
@@ -155,7 +156,7 @@ impl Node {
     }
 
     pub(crate) fn on_snapshot_received(&mut self, from: ServerId, last: LogId, offset: u64) {
-        let now = self.now;
+        let (now, timeout) = (self.now, self.config.election_timeout);
         let Some(Progress { state: State::Snapshot(outgoing), .. }) = self.record_contact(from)
         else {
             return;
@@ -163,10 +164,16 @@ impl Node {
         if outgoing.meta.last != last {
             return;
         }
-        // A smaller offset than before means that the follower has restarted and lost its file. A larger
-        // one than requested is from an earlier term of this leader.
-        let has_restarted = offset < outgoing.acked;
-        outgoing.requested = if has_restarted { offset } else { outgoing.requested.max(offset) };
+        if outgoing.acked <= offset {
+            // A larger offset than requested is from an earlier term of this leader.
+            outgoing.requested = outgoing.requested.max(offset);
+        } else if outgoing.rewound_at.is_none_or(|it| timeout <= now.since(it)) {
+            // The follower has restarted and lost its file, or this confirmation is late.
+            (outgoing.requested, outgoing.rewound_at) = (offset, Some(now));
+        } else {
+            // Repeated pieces cause further late confirmations, which would multiply the messages.
+            return;
+        }
         outgoing.acked = offset;
         outgoing.progressed_at = now;
     }

@@ -93,6 +93,11 @@ impl<E> Heap<E> {
         if *next == at { self.slots[*slot as usize].as_ref() } else { None }
     }
 
+    /// Returns the number of events that wait.
+    pub(crate) const fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     /// Returns the number of events ever inserted.
     pub(crate) const fn count(&self) -> u64 {
         self.serial

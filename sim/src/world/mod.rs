@@ -250,6 +250,7 @@ impl World {
         let Some((at, event)) = self.heap.pop() else { return false };
         self.events_at_now = if self.now == at { self.events_at_now + 1 } else { 0 };
         assert!(self.events_at_now < EVENTS_AT_ONCE_MAX, "endless loop of events: {event:?}");
+        assert!(self.heap.len() < EVENTS_WAITING_MAX, "the events multiply: {event:?}");
         self.now = at;
         self.oracles.primary.report.now = at;
         self.oracles.secondary.report.now = at;
@@ -346,6 +347,9 @@ const RESET: Duration = Duration::from_millis(1);
 
 /// The maximum number of consecutive events at the same time. More of them indicate an endless loop.
 const EVENTS_AT_ONCE_MAX: u32 = 100_000;
+
+/// The maximum number of future events. More of them indicate messages that cause ever more messages.
+const EVENTS_WAITING_MAX: usize = 200_000;
 
 thread_local! {
     /// The location and the message of the last panic of this thread. The outer `Option` is `None` outside

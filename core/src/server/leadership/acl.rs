@@ -88,6 +88,9 @@ impl AclDuties {
     /// Takes the next step, if one is due.
     pub(crate) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
         self.wake_at = None;
+        if let Some(source) = &mut self.source {
+            source.record(leader);
+        }
         if leader.replica.applied() < self.proposed
             || self.queue.is_empty() && !leader.cx.acl().is_on()
         {
@@ -163,7 +166,6 @@ impl AclDuties {
                 self.queue.extend(copy(changes, state).into_iter().map(Entry::from));
                 self.queue.push_back(Command::Copied(Ok(index)).into());
                 (self.after, self.request_at) = (index, now + PAUSE);
-                source.record(leader);
             }
             Err(text) => {
                 let status = state.acl_status();

@@ -63,14 +63,19 @@ impl Source {
 
     /// The same request, only for the expected cluster.
     pub(super) fn address(&self, request: &OwnedRequest, state: &Snapshot) -> OwnedRequest {
-        let known = self.candidate.map(|it| it.founded).or(self.accepted);
-        SourceCluster::expect(request, known.or_else(|| state.source_of(&self.replica)))
+        let known = self.candidate.map(|it| it.founded).or_else(|| self.known(state));
+        SourceCluster::expect(request, known)
+    }
+
+    /// The cluster that the rows here come from.
+    fn known(&self, state: &Snapshot) -> Option<WallTime> {
+        self.accepted.or_else(|| state.source_of(&self.replica))
     }
 
     /// Whether another cluster has answered. The next request then has to list all rows.
     pub(super) fn has_changed(&mut self, response: &Response) -> bool {
         let Some(cluster) = SourceCluster::of_refusal(response) else { return false };
-        (self.candidate, self.accepted) = (Some(cluster), None);
+        self.candidate = Some(cluster);
         true
     }
 
@@ -90,7 +95,7 @@ impl Source {
         };
         let (total, lost) =
             kept.fold((0, 0), |(total, lost), it| (total + 1, lost + usize::from(!it)));
-        let is_known = state.source_of(&self.replica).is_none_or(|it| it == founded);
+        let is_known = self.known(state).is_none_or(|it| it == founded);
         if is_known || lost == 0 || is_restored && lost < total || bug!(I06) {
             self.accepted = Some(founded);
             return Ok(());
@@ -152,3 +157,13 @@ impl Source {
 }
 
 const LASTING_MIN: Duration = Duration::from_secs(10);
+
+#[test]
+fn a_source_that_the_state_does_not_have_yet_protects_the_copies() {
+    let (state, mut source) = (Snapshot::default(), Source::new("dc1", None));
+    assert!(source.has_changed(&Response::text(409, "1 false")));
+    source.admit(&state, [].into_iter()).unwrap();
+    assert!(source.has_changed(&Response::text(409, "2 false")));
+    let refusal = source.admit(&state, [false].into_iter()).unwrap_err();
+    assert!(refusal.contains("lacks 1 of the 1"), "{refusal}");
+}

@@ -130,7 +130,9 @@ impl Memory {
             return Some(("AD-1", format!("without reservations, the budget is {ledger:?}")));
         }
         for (_, claim) in self.waiting.values() {
-            if claim.rank == Rank::Urgent && ledger.admits(claim.purpose, claim.rank, claim.len) {
+            // A claim for parsing must fit together with its body, whose size the claim does not show.
+            let is_urgent_alone = *claim == Claim::urgent(claim.purpose, claim.len);
+            if is_urgent_alone && ledger.admits(claim.purpose, claim.rank, claim.len) {
                 return Some(("AD-2", format!("{claim:?} waits, although it fits")));
             }
         }

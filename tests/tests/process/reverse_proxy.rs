@@ -9,7 +9,7 @@ use tribune_tests::proxy::ReverseProxy;
 const FALLBACK: &str = "a proxy holds back the stream of changes";
 
 /// Returns the logs of `template` and of `watch -stream`, after changes have reached both.
-fn follow_changes(agent: &Agent, proxy: &ReverseProxy) -> [String; 2] {
+fn follow_changes(agent: &Agent, proxy: &ReverseProxy, buffers: bool) -> [String; 2] {
     let place = Workplace::new(proxy.addr);
     let start = |line: &str| {
         let mut command = place.command(line, &[]);
@@ -18,6 +18,11 @@ fn follow_changes(agent: &Agent, proxy: &ReverseProxy) -> [String; 2] {
     place.write("in", "{{ key `app/a` }}");
     let template = start("template -template=in:out");
     let watch = start("watch -stream -type=keyprefix -prefix=app/");
+    if buffers {
+        // Writes before this could fill the buffer of the proxy, which then sends the start of the stream in time.
+        template.expect(FALLBACK);
+        watch.expect(FALLBACK);
+    }
     let mut count = 0;
     eventually("the watch has begun", || {
         count += 1;
@@ -41,7 +46,7 @@ fn streams_pass_proxies_with_their_default_settings() {
     let all = Datacenter::start(Mode::Secure);
     for proxy in [ReverseProxy::nginx(all.client.http, ""), ReverseProxy::haproxy(all.client.http)]
     {
-        for log in follow_changes(&all.client, &proxy) {
+        for log in follow_changes(&all.client, &proxy, false) {
             assert!(!log.contains(FALLBACK) && !log.contains("silent"), "{log}");
         }
     }
@@ -52,7 +57,7 @@ fn streams_pass_proxies_with_their_default_settings() {
 fn behind_a_proxy_that_buffers_clients_say_so_and_use_blocking_queries() {
     let all = Datacenter::start(Mode::Secure);
     let proxy = ReverseProxy::nginx(all.client.http, "proxy_ignore_headers X-Accel-Buffering;");
-    for log in follow_changes(&all.client, &proxy) {
+    for log in follow_changes(&all.client, &proxy, true) {
         assert_eq!(log.matches(FALLBACK).count(), 1, "{log}");
     }
 }

@@ -53,4 +53,5 @@ fn catch_ignored_signals() {
 }
 
 /// The beginnings of the variables that tell a program which servers to use.
-const SETTINGS: [&str; 6] = ["AWS_", "CONSUL_", "KUBE", "NOMAD_", "NOTIFY_SOCKET", "VAULT_"];
+const SETTINGS: [&str; 7] =
+    ["AWS_", "CONSUL_", "KUBE", "NOMAD_", "NOTIFY_SOCKET", "VAULT_", "WATCHDOG_"];

@@ -1,11 +1,13 @@
-//! Tells systemd that the agent is ready. systemd stops a unit with `Type=notify` that does not report
-//! this in time.
+//! Tells systemd that the agent is ready, and later that it still works. systemd stops a unit that does not report
+//! these in time.
 
 use std::env;
 
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 use tribune_base::time::Duration;
+use tribune_client::systemd;
+use tribune_core::{Call, PoolKind};
 use tribune_io::handle::AgentHandle;
 
 /// Reports that the agent is ready, if systemd has started it as a unit with `Type=notify`.
@@ -19,8 +21,27 @@ pub(super) async fn ready(agent: AgentHandle) {
     if timeout(CATCH_UP_MAX, catch_up(&agent)).await.is_err() {
         warn!("this server has not caught up with a leader yet: do not stop another server");
     }
-    if let Err(error) = tribune_client::systemd::ready() {
+    if let Err(error) = systemd::ready() {
         warn!("systemd does not know that this agent is ready, and may stop it: {error}");
+    }
+}
+
+/// Reports that the agent works, as long as the future is polled and the unit has `WatchdogSec`. Each report has passed
+/// through the threads for requests and the agent's own thread. It needs no server, because a restart would not bring one.
+pub(super) async fn feed_watchdog(agent: AgentHandle) {
+    let Some(limit) = systemd::watchdog_limit() else { return };
+    let mut has_failed = false;
+    loop {
+        // A refusal is also a sign of life.
+        _ = agent.submit(Call::NeedsRejoin { pool: PoolKind::Lan }).await;
+        let result = systemd::alive();
+        if let Err(error) = &result
+            && !has_failed
+        {
+            warn!("systemd does not know that this agent works, and may restart it: {error}");
+        }
+        has_failed = result.is_err();
+        sleep(limit / 4).await;
     }
 }
 

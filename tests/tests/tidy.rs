@@ -32,7 +32,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ("core/raft", &["base"], &["bytes", "minicbor", "thiserror"]),
     ("core/gossip", &["base"], &["bytes", "minicbor", "thiserror"]),
     ("core/wal", &["base"], &["bytes", "crc32fast", "thiserror"]),
-    ("core/state", &["acl", "base"], &["bytes", "minicbor", "serde", "thiserror"]),
+    ("core/state", &["acl", "base"], &["bytes", "minicbor", "serde", "serde_json", "thiserror"]),
     ("core/ui", &["acl", "base"], &["maud", "percent-encoding", "similar"]),
     ("core/local", &["base", "state"], &["bytes", "chrono", "serde", "serde_json", "thiserror"]),
     ("core/kubernetes", &["base", "local"], &["serde", "serde_json"]),
@@ -52,11 +52,15 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "toml",
         ],
     ),
-    ("core/xds", &["api", "base"], &["bytes", "percent-encoding", "prost", "serde", "serde_json"]),
+    (
+        "core/xds",
+        &["api", "base", "state"],
+        &["bytes", "percent-encoding", "prost", "serde", "serde_json"],
+    ),
     (
         "core",
         &["acl", "api", "base", "gossip", "local", "raft", "state"],
-        &["bytes", "minicbor", "thiserror"],
+        &["bytes", "crc32fast", "minicbor", "thiserror"],
     ),
     (
         "io",

@@ -6,14 +6,17 @@
 
 mod changes;
 mod checks;
+mod classes;
 mod copies;
 mod definition;
 mod derived;
 mod excerpt;
+mod fail_open;
 mod health;
 mod instance;
 mod integrity;
 mod item;
+mod locality;
 pub(crate) mod needs;
 mod read;
 mod register;
@@ -25,7 +28,7 @@ mod write;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::Needs;
@@ -34,6 +37,7 @@ use tribune_base::tree::Tree;
 
 pub(crate) use self::changes::FormerNodes;
 pub use self::changes::{Changes, NodeState};
+pub use self::classes::InstanceClass;
 pub(crate) use self::copies::Copies;
 pub use self::copies::copied_len;
 pub use self::definition::Definition;
@@ -42,9 +46,11 @@ pub use self::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, aggregate};
 pub use self::instance::OwnedInstance;
 pub use self::item::{Row, RowName};
 pub(crate) use self::item::{put, remove};
+pub use self::locality::Locality;
 pub use self::read::{HealthInstance, Instance, NodeServices, Position};
 pub use self::register::{SERF_HEALTH, SERVERS_SERVICE};
 pub(crate) use self::restore::Record;
+pub(crate) use self::row::named;
 pub use self::row::{
     Check, Mesh, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
 };
@@ -271,7 +277,7 @@ struct Entry {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 struct Group {
     /// By node and id.
-    instances: Tree<(Name, Name), ()>,
+    instances: Tree<Position, Weights>,
     /// The newest change to an instance or the row of its node.
     newest: Index,
     /// The newest change to an instance, the row of its node, or a check of either.
@@ -280,10 +286,25 @@ struct Group {
     newest_check: Index,
     /// `instances` as a list. Emptied with each change of them.
     positions: derived::List<Position>,
-    /// In the order of `positions`. Emptied with each change of `newest_health`.
-    statuses: derived::List<OnceLock<derived::StatusRow>>,
+    /// Emptied with each change of `instances`.
+    has_equal_weights: derived::Derived<bool>,
+    /// Emptied with each change of `newest_health`.
+    statuses: derived::Statuses,
     /// Emptied with each change of `newest`.
     tag_samples: derived::List<Arc<Service>>,
+}
+
+impl Group {
+    /// Adds or replaces an instance with these weights, or removes it.
+    fn set_instance(&mut self, position: &Position, weights: Option<Weights>) {
+        let old = match weights {
+            Some(weights) => self.instances.insert(position.clone(), weights),
+            None => self.instances.remove(position),
+        };
+        if old != weights {
+            (self.positions, self.has_equal_weights) = Default::default();
+        }
+    }
 }
 
 /// The newest changes in the whole catalog.

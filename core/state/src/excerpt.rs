@@ -21,6 +21,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::Index;
 
 use crate::catalog::{self, HealthInstance, Name, Node, OwnedInstance, Position, fold};
+use crate::mesh::LookupPolicy;
 use crate::table::{Snapshot, Topic};
 use crate::{kv, mass_failure, restore};
 
@@ -66,6 +67,9 @@ pub struct Update {
     rows: Bytes,
     #[n(6)]
     mass_failure: Option<mass_failure::Ongoing>,
+    /// That of a service. `None`: the default.
+    #[n(7)]
+    policy: Option<LookupPolicy>,
 }
 
 /// A row of an update, or its absence. `I` is the type of an instance.
@@ -203,14 +207,24 @@ impl Update {
                 return None;
             }
         }
-        let (mut indexes, mut mass_failure) = ([state.index_of(&subject.topic()); 3], None);
+        let mut indexes = [state.index_of(&subject.topic()); 3];
+        let (mut mass_failure, mut policy) = (None, None);
         if let Subject::Service(name) = subject {
             indexes[1] = state.index_of(&catalog::Topic::service(name).into());
             indexes[2] = state.index_of(&catalog::Topic::service_checks(name).into());
             mass_failure = state.mass_failure.ongoing(&fold(name));
+            policy = state.mesh.policy(name);
         }
         let (at, restored_at) = (state.index, state.restored_at());
-        Some(Self { at, is_whole: true, restored_at, indexes, rows: bytes.into(), mass_failure })
+        Some(Self {
+            at,
+            is_whole: true,
+            restored_at,
+            indexes,
+            rows: bytes.into(),
+            mass_failure,
+            policy,
+        })
     }
 
     /// The index that a query for the subject has after the update.
@@ -329,6 +343,7 @@ impl Excerpt {
             state.catalog.copy_indexes(name, update.indexes);
             state.mass_failure =
                 mass_failure::Table::of(Arc::clone(name), update.mass_failure.as_ref());
+            state.mesh.copy_policy(name, update.policy);
         }
         Ok(())
     }

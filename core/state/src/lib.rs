@@ -90,8 +90,8 @@ mod script;
 
 pub use autopilot::Autopilot;
 pub use catalog::{
-    Check, Definition, Deregistration, HealthInstance, Instance, Node, NodeServices, OwnedInstance,
-    Registration, Service, ServiceAddress, Status, Weights, aggregate,
+    Check, Definition, Deregistration, HealthInstance, Instance, Locality, Node, NodeServices,
+    OwnedInstance, Registration, Service, ServiceAddress, Status, Weights, aggregate,
 };
 pub use entry::{Author, DecodeError, Entry};
 pub use format::Format;

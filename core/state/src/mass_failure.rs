@@ -309,17 +309,26 @@ impl Snapshot {
 }
 
 impl<'a> Reader<'a> {
-    /// Whether clients get an instance although it is critical. They never get one in maintenance.
+    /// Whether clients get an instance although it does not pass: after a mass failure, or because its service fails
+    /// open. They never get one in maintenance.
     pub fn is_kept(self, it: &HealthInstance<'_>) -> bool {
-        self.keeps_critical(Instance { node: it.node, service: it.service })
-            && aggregate(it.checks.iter().copied()) == Status::Critical
+        let instance = Instance { node: it.node, service: it.service };
+        self.keeps(instance, aggregate(it.checks.iter().copied()))
     }
 
     /// The same for an instance that is known to be critical.
     pub fn keeps_critical(self, it: Instance<'_>) -> bool {
+        self.keeps(it, Status::Critical)
+    }
+
+    /// The same for an instance that is known to have this status.
+    pub fn keeps(self, it: Instance<'_>, status: Status) -> bool {
         let position = || (fold(&it.node.name), it.service.id.as_str().into());
-        self.mass_failure(&it.service.name)
-            .is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
+        let is_in_mass_failure = || {
+            let failure = self.mass_failure(&it.service.name);
+            failure.is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
+        };
+        status == Status::Critical && is_in_mass_failure() || self.fails_open_with(it, status)
     }
 
     /// The current mass failures, by service. Their topic is [`catalog::Topic::All`].

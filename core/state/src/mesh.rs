@@ -3,6 +3,7 @@
 
 mod entry;
 mod intention;
+mod policy;
 
 use std::sync::Arc;
 
@@ -13,10 +14,13 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::tree::Tree;
 
 pub use self::entry::{
-    ConfigEntry, INGRESS_GATEWAY, PROXY_DEFAULTS, Route, SERVICE_INTENTIONS, TERMINATING_GATEWAY,
+    ConfigEntry, INGRESS_GATEWAY, PROXY_DEFAULTS, Route, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+    SERVICE_RESOLVER, TERMINATING_GATEWAY,
 };
 pub use self::intention::{Intention, split_name};
+pub use self::policy::LookupPolicy;
 use crate::catalog::{Name, fold};
+use crate::format::Format;
 use crate::outcome::{Outcome, Refusal};
 use crate::shared::Shared;
 use crate::size::Rows;
@@ -97,6 +101,8 @@ pub(crate) struct Contents {
     intentions: Rows<Key, Intention>,
     /// Invariant: the ids of exactly those in `intentions`.
     ids: Tree<Uuid, Key>,
+    /// By service. Invariant: what `entries` set, without the default.
+    policies: Tree<Name, LookupPolicy>,
 }
 
 type Key = (Name, Name);
@@ -132,6 +138,10 @@ impl table::Table for Table {
         };
         let old = id.and_then(|it| state.all().intention(it)).map(|it| &it.destination);
         old.into_iter().chain(destination).for_each(|it| intention::needs(it, needs));
+    }
+
+    fn format(command: &Command) -> Format {
+        if let Command::SetEntry { entry, .. } = command { entry.format() } else { Format::FIRST }
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
@@ -176,7 +186,12 @@ impl table::Table for Table {
 
     fn restore(&mut self, record: Record) -> Result<(), &'static str> {
         let is_new = match record {
-            Record::Entry(it) => self.entries.insert(it.key(), it).is_none(),
+            Record::Entry(it) => {
+                let key = it.key();
+                let is_new = self.entries.insert(key.clone(), it).is_none();
+                self.index_policy(&key.1);
+                is_new
+            }
             Record::Intention(it) => {
                 self.ids.insert(it.id, it.key()).is_none()
                     && self.intentions.insert(it.key(), it).is_none()

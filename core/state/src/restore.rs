@@ -261,8 +261,11 @@ impl Snapshot {
     #[must_use]
     pub fn to_backup(&self) -> Self {
         let (restore, source) = Default::default();
-        let format =
-            if self.format < Format::FOURTH { Format::FIRST } else { self.catalog.oldest_format() };
+        let format = if self.format < Format::FOURTH {
+            Format::FIRST
+        } else {
+            self.catalog.oldest_format().max(self.mesh.oldest_format())
+        };
         Self { restore, source, receipts: None, format, ..self.clone() }
     }
 

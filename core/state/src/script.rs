@@ -246,7 +246,7 @@ fn query_command() -> impl Strategy<Value = prepared_query::Command> {
 fn mesh_command() -> impl Strategy<Value = mesh::Command> {
     use mesh::Command;
     let cas = prop::option::of((0..3_u64).prop_map(Index));
-    (0..7_u8, 0..2_u128, "[aAb]", "[a*]", cas).prop_map(|(variant, id, name, other, cas)| {
+    (0..10_u8, 0..2_u128, "[aAb]", "[a*]", cas).prop_map(|(variant, id, name, other, cas)| {
         let (id, source, destination) = (Uuid(id), name.clone(), other.clone());
         let intention = mesh::Intention { id, source, destination, ..Default::default() }.into();
         match variant {
@@ -259,6 +259,12 @@ fn mesh_command() -> impl Strategy<Value = mesh::Command> {
             3 => Command::UpdateIntention(intention),
             4 => Command::DeleteIntention(id),
             5 => Command::SetIntention(intention),
+            6..9 => {
+                let (kind, name) = (mesh::SERVICE_DEFAULTS.into(), SERVICES[0].into());
+                let policy = (variant != 6).then_some(mesh::LookupPolicy::FAIL_OPEN);
+                let entry = mesh::ConfigEntry { kind, name, policy, ..Default::default() };
+                Command::SetEntry { entry: entry.into(), cas: None }
+            }
             _ => Command::UnsetIntention { source: name, destination: other },
         }
     })
@@ -541,13 +547,18 @@ fn catalog_answer(state: &Snapshot, topic: &catalog::Topic) -> String {
             format!("{:?}", rows.collect::<Vec<_>>())
         }
         Topic::Service(name) => format!("{:?}", state.all().service(name).1),
-        Topic::Health(name) => format!("{:?}", state.all().health_service(name).1),
+        Topic::Health(name) => {
+            let instances = state.all().health_service(name).1;
+            let policy = instances.first().map(|_| state.all().lookup_policy(name));
+            format!("{instances:?} {policy:?}")
+        }
         Topic::NodeServices(name) => format!("{:?}", state.all().node_services(name).1),
         Topic::NodeChecks(name) => format!("{:?}", state.all().node_checks(name).1),
         Topic::ServiceChecks(name) => format!("{:?}", state.all().service_checks(name).1),
         Topic::Status(status) => format!("{:?}", state.all().checks_in_state(*status).1),
         Topic::All => {
-            let tables = [Topic::Nodes, Topic::Services, Topic::Status(None)];
+            let with_policy = Topic::health(SERVICES[0]);
+            let tables = [Topic::Nodes, Topic::Services, Topic::Status(None), with_policy];
             tables.map(|it| catalog_answer(state, &it)).concat()
         }
     }

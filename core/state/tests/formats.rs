@@ -19,7 +19,7 @@ use tribune_state::receipt::{Fate, Mark};
 use tribune_state::{
     Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Format, Node, Outcome,
     Reason, Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights,
-    acl, autopilot, catalog, coordinate, history, kv, restore, session, txn,
+    acl, autopilot, catalog, coordinate, history, kv, mesh, restore, session, txn,
 };
 
 fn map(key: &str) -> Option<BTreeMap<String, String>> {
@@ -307,6 +307,15 @@ fn fourth_format(line: &mut impl FnMut(&str, &[u8])) {
     let removal = Deregistration { node: "n1".into(), ..Deregistration::default() };
     store.apply(Index(2), &Command::from(removal).into());
     assert_eq!(backup_format(&store), Format::FIRST);
+
+    let (kind, name) = (mesh::SERVICE_DEFAULTS.into(), "web".into());
+    let policy = Some(mesh::LookupPolicy::FAIL_OPEN);
+    let entry = mesh::ConfigEntry { kind, name, policy, ..Default::default() }.into();
+    let entry = Entry::from(Command::from(mesh::Command::SetEntry { entry, cas: None }));
+    line("entry with a policy", &entry.encode());
+    store.apply(Index(3), &entry);
+    assert_eq!([entry.format(), backup_format(&store)], [Format::FOURTH; 2]);
+    line("snapshot with a policy", &store.view().to_chunks().concat());
 }
 
 fn single_sign_on(line: &mut impl FnMut(&str, &[u8])) {

@@ -9,8 +9,11 @@ use tribune_acl::Resource;
 use tribune_base::rng::Rng;
 use tribune_base::visits::counted;
 
+use super::classes::Members;
+use super::fail_open::Condition;
 use super::{
-    Entry, Group, HealthInstance, Instance, Node, Position, Service, Status, Table, aggregate, fold,
+    Entry, Group, HealthInstance, Instance, Node, Position, Service, Status, Table, aggregate,
+    fold, named,
 };
 use crate::reader::Reader;
 
@@ -20,8 +23,17 @@ pub(super) struct Derived<T>(OnceLock<T>);
 
 pub(super) type List<T> = Derived<Arc<[T]>>;
 
+/// What is derived from the health of a service's instances.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Statuses {
+    /// In the order of the group's positions.
+    rows: List<OnceLock<StatusRow>>,
+    pub(super) best: Derived<Condition>,
+    pub(super) classes: List<Members>,
+}
+
 /// An instance with its status.
-pub(super) type StatusRow = (Arc<Node>, Arc<Service>, Status);
+type StatusRow = (Arc<Node>, Arc<Service>, Status);
 
 /// How much of the catalog has failed. Maintenance is no failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -35,7 +47,7 @@ pub struct Critical {
 impl<'a> Reader<'a> {
     /// The instances of a service, by node and id, each with the worst status of its checks and those of its node.
     pub fn statuses(self, service: &str) -> impl Iterator<Item = (Instance<'a>, Status)> {
-        let group = self.state.catalog.groups.get(&fold(service));
+        let group = named(&self.state.catalog.groups, service);
         (0..group.map_or(0, |it| it.instances.len())).filter_map(move |n| self.status(group?, n))
     }
 
@@ -45,7 +57,7 @@ impl<'a> Reader<'a> {
         service: &str,
         seed: u64,
     ) -> impl Iterator<Item = (Instance<'a>, Status)> {
-        let group = self.state.catalog.groups.get(&fold(service));
+        let group = named(&self.state.catalog.groups, service);
         let order = Rng::new(seed).permutation(group.map_or(0, |it| it.instances.len()));
         order.filter_map(move |n| self.status(group?, n))
     }
@@ -55,29 +67,19 @@ impl<'a> Reader<'a> {
         Some(self.entry(&instance.node.name)?.health(instance.service))
     }
 
-    fn status(self, group: &'a Group, number: usize) -> Option<(Instance<'a>, Status)> {
-        let rows = group
-            .statuses
-            .0
-            .get_or_init(|| (0..group.instances.len()).map(|_| OnceLock::new()).collect());
-        let (node, service, status) = counted(&rows[number]).get_or_init(|| {
-            let positions = group
-                .positions
-                .0
-                .get_or_init(|| group.instances.iter().map(|it| it.0.clone()).collect());
-            let instance = self.state.catalog.instance(&positions[number]);
-            let (entry, service) = instance.expect("a group has only existing instances");
-            (Arc::clone(&entry.node), Arc::clone(service), aggregate(entry.health(service).checks))
-        });
+    /// The instance with this number in a group, if the caller may see it.
+    pub(super) fn status(self, group: &'a Group, number: usize) -> Option<(Instance<'a>, Status)> {
+        let (instance @ Instance { node, service }, status) =
+            self.state.catalog.status(group, number);
         let is_visible =
             self.sees(Resource::Service, &service.name) && self.sees(Resource::Node, &node.name);
-        is_visible.then_some((Instance { node, service }, *status))
+        is_visible.then_some((instance, status))
     }
 
     /// How much of the catalog has failed.
     pub fn critical(self) -> Critical {
         if self.permissions().reads_all(&[Resource::Node, Resource::Service]) {
-            *self.state.catalog.critical.0.get_or_init(|| self.count_critical())
+            *self.state.catalog.critical.get_or_init(|| self.count_critical())
         } else {
             self.count_critical()
         }
@@ -99,16 +101,35 @@ impl<'a> Reader<'a> {
 }
 
 impl Table {
+    /// The instance with this number in a group.
+    pub(super) fn status<'a>(&self, group: &'a Group, number: usize) -> (Instance<'a>, Status) {
+        let empty_rows = || (0..group.instances.len()).map(|_| OnceLock::new()).collect();
+        let rows = group.statuses.rows.get_or_init(empty_rows);
+        let (node, service, status) = counted(&rows[number]).get_or_init(|| {
+            let all_positions = || group.instances.iter().map(|it| it.0.clone()).collect();
+            let instance = self.instance(&group.positions.get_or_init(all_positions)[number]);
+            let (entry, service) = instance.expect("a group has only existing instances");
+            (Arc::clone(&entry.node), Arc::clone(service), aggregate(entry.health(service).checks))
+        });
+        (Instance { node, service }, *status)
+    }
+
     /// Enough instances of a group to have all its tags, in each spelling of its name.
     pub(super) fn tag_samples<'a>(&self, group: &'a Group) -> &'a [Arc<Service>] {
-        group.tag_samples.0.get_or_init(|| {
+        group.tag_samples.get_or_init(|| {
             let (services, mut seen) = (self.instances_of(group).map(|it| it.1), BTreeSet::new());
             services.filter(|&it| seen.insert((&it.name, &it.tags))).cloned().collect()
         })
     }
 
     fn instances_of(&self, group: &Group) -> impl Iterator<Item = (&Entry, &Arc<Service>)> {
-        group.instances.iter().filter_map(|(key, ())| self.instance(key))
+        group.instances.iter().filter_map(|(key, _)| self.instance(key))
+    }
+}
+
+impl<T> Derived<T> {
+    pub(super) fn get_or_init(&self, derive: impl FnOnce() -> T) -> &T {
+        self.0.get_or_init(derive)
     }
 }
 
@@ -152,6 +173,11 @@ proptest::proptest! {
                 let instances = rows.health_service(name).1.into_iter();
                 let want = instances.map(|it| (it.node, it.service, aggregate(it.checks)));
                 assert!(rows.statuses(name).map(|(it, status)| (it.node, it.service, status)).eq(want));
+                let weights = rows.statuses(name).map(|it| it.0.service.weights);
+                let weights: BTreeSet<_> = weights.flat_map(|it| [it.passing, it.warning]).collect();
+                assert_eq!(rows.has_equal_weights(name), weights.len() == 1);
+                let in_classes: usize = rows.classes(name).iter().map(|it| it.size()).sum();
+                assert_eq!(in_classes, rows.statuses(name).count());
             }
         }
     }

@@ -7,23 +7,16 @@ use tribune_base::id::Index;
 
 use super::{
     Check, Entry, Group, HealthInstance, Name, Node, OwnedInstance, Position, SERF_HEALTH, Status,
-    Table, fold,
+    Table, Weights, fold,
 };
 use crate::size;
 
 impl Group {
     /// Adds, replaces or removes an instance, and drops what was derived from it.
-    fn set_instance(group: &mut Arc<Self>, position: &Position, exists: bool) {
+    fn copy_instance(group: &mut Arc<Self>, position: &Position, weights: Option<Weights>) {
         let group = Arc::make_mut(group);
         (group.statuses, group.tag_samples) = Default::default();
-        let old = if exists {
-            group.instances.insert(position.clone(), ())
-        } else {
-            group.instances.remove(position)
-        };
-        if old.is_some() != exists {
-            group.positions = Default::default();
-        }
+        group.set_instance(position, weights);
     }
 }
 
@@ -55,7 +48,7 @@ impl Table {
         self.copy_node(node);
         self.drop_checks(&key, "");
         self.size += size::of_service(&service) + checks.iter().map(size::of_check).sum::<usize>();
-        Group::set_instance(&mut group, &position, true);
+        Group::copy_instance(&mut group, &position, Some(service.weights));
         self.groups.insert(name, group);
         let entry = self.entry_mut(&key).expect("the node was copied");
         entry.services.insert(id, Arc::new(service));
@@ -77,7 +70,7 @@ impl Table {
         self.drop_checks(key, id);
         let name = fold(&service.name);
         if let Some(mut group) = self.groups.remove(&name).filter(|it| 1 < it.instances.len()) {
-            Group::set_instance(&mut group, position, false);
+            Group::copy_instance(&mut group, position, None);
             self.groups.insert(name, group);
         }
         if self.nodes.get(key).is_some_and(|it| it.services.is_empty()) {
@@ -102,6 +95,8 @@ impl Table {
         self.newest.service_removal = health;
         if let Some(group) = self.groups.get_mut(service).map(Arc::make_mut) {
             (group.newest_health, group.newest, group.newest_check) = (health, rows, checks);
+            // Other instances may be kept now, although no row has changed.
+            group.statuses.classes = Default::default();
         }
     }
 

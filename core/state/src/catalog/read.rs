@@ -278,7 +278,7 @@ impl<'a> Reader<'a> {
     ) -> impl Iterator<Item = (&'a Entry, &'a Service)> {
         let catalog = &self.state.catalog;
         let keys = catalog.groups.get(&fold(name)).map(|it| it.instances.range(from..));
-        keys.into_iter().flatten().filter_map(move |(key, ())| {
+        keys.into_iter().flatten().filter_map(move |(key, _)| {
             let (entry, service) = catalog.instance(key)?;
             let visible = self.sees(Resource::Service, &service.name)
                 && self.sees(Resource::Node, &entry.node.name);

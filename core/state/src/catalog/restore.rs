@@ -104,6 +104,7 @@ impl Table {
     fn restore_service(&mut self, service: Arc<Service>) -> Result<(), &'static str> {
         let key = self.last_node()?;
         let (id, name) = (Name::from(service.id.as_str()), fold(&service.name));
+        let weights = service.weights;
         self.index_service(&key, &id, None, Some(&service));
         let entry = self.entry_mut(&key).ok_or("a service has no node")?;
         if entry.services.insert(Arc::clone(&id), service).is_some() {
@@ -113,7 +114,7 @@ impl Table {
             self.groups.insert(Arc::clone(&name), Arc::default());
         }
         if let Some(group) = self.groups.get_mut(&name).map(Arc::make_mut) {
-            group.instances.insert((key, id), ());
+            group.instances.insert((key, id), weights);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 use tribune_base::id::{Index, NodeId};
+use tribune_base::tree::Tree;
 
 use super::definition::Definition;
 use crate::format::fields::UNUSUAL_STATUS;
@@ -21,6 +22,15 @@ pub fn fold(name: &str) -> Name {
         name.to_ascii_lowercase().into()
     } else {
         name.into()
+    }
+}
+
+/// The value for a name in any case. This does not allocate for a name in lower case.
+pub(crate) fn named<'a, V: Clone>(tree: &'a Tree<Name, V>, name: &str) -> Option<&'a V> {
+    if name.bytes().any(|it| it.is_ascii_uppercase()) {
+        tree.get(&*name.to_ascii_lowercase())
+    } else {
+        tree.get(name)
     }
 }
 

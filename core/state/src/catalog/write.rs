@@ -307,6 +307,7 @@ impl Table {
         effects: &mut Effects,
     ) {
         let instance = (Arc::clone(key), Arc::clone(id));
+        let weights = new.map(|it| it.weights);
         let old = old.map(|it| fold(&it.name));
         let new = new.map(|it| fold(&it.name));
         if let Some(name) = &old
@@ -314,8 +315,7 @@ impl Table {
         {
             let group = self.groups.get_mut(name).map(Arc::make_mut);
             let group = group.expect("each instance is in a group");
-            group.instances.remove(&instance);
-            group.positions = Default::default();
+            group.set_instance(&instance, None);
             if group.instances.is_empty() {
                 self.groups.remove(name);
                 self.newest.service_removal = effects.at;
@@ -328,10 +328,8 @@ impl Table {
             let group = Group { newest_check: effects.at, ..Group::default() };
             self.groups.insert(Arc::clone(&name), Arc::new(group));
         }
-        if let Some(group) = self.groups.get_mut(&name).map(Arc::make_mut)
-            && group.instances.insert(instance, ()).is_none()
-        {
-            group.positions = Default::default();
+        if let Some(group) = self.groups.get_mut(&name).map(Arc::make_mut) {
+            group.set_instance(&instance, weights);
         }
         self.group_changed(&name, Aspect::Rows, effects);
     }

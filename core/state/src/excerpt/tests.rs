@@ -22,7 +22,7 @@ fn answers(state: &Snapshot, subject: &Subject) -> String {
             let (index, health) = all.health_service(name);
             let kept: Vec<_> = health.iter().map(|it| all.is_kept(it)).collect();
             let statuses: Vec<_> = all.statuses(name).collect();
-            let others = (all.service(name), all.service_checks(name));
+            let others = (all.service(name), all.service_checks(name), all.is_failing_open(name));
             format!("{index} {health:?} {kept:?} {statuses:?} {others:?}")
         }
         Subject::Node(name) => format!("{:?}", all.node(name).1),

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 
-use super::{Key, Topic, WILDCARD, intention, key};
+use super::{Key, LookupPolicy, Topic, WILDCARD, intention, key};
 use crate::catalog::{self, HealthInstance};
 use crate::outcome::Reply;
 use crate::reader::Reader;
@@ -19,6 +19,10 @@ pub const PROXY_DEFAULTS: &str = "proxy-defaults";
 pub const INGRESS_GATEWAY: &str = "ingress-gateway";
 /// The kind of the entries and services for connections out of the mesh.
 pub const TERMINATING_GATEWAY: &str = "terminating-gateway";
+/// The kind of the entry with the basic settings of one service.
+pub const SERVICE_DEFAULTS: &str = "service-defaults";
+/// The kind of the entry that selects the instances of one service.
+pub const SERVICE_RESOLVER: &str = "service-resolver";
 /// The kind of the entry with the intentions of one destination.
 pub const SERVICE_INTENTIONS: &str = "service-intentions";
 
@@ -42,6 +46,9 @@ pub struct ConfigEntry {
     /// Ignored in a command.
     #[n(5)]
     pub modify: Index,
+    /// What the entry sets for the lookups of its service. It needs [format 4](crate::format).
+    #[n(6)]
+    pub policy: Option<LookupPolicy>,
 }
 
 /// How a client wants to reach a service.
@@ -92,11 +99,18 @@ pub(super) fn replace(
         // See `Reader::routed`.
         tx.effects.touch(catalog::Topic::All);
     }
-    let create = old.map_or(at, |it| it.create);
+    let changes_policy = old.and_then(|it| it.policy) != new.and_then(|it| it.policy);
+    let (create, service) = (old.map_or(at, |it| it.create), key.1.clone());
     match new {
         Some(new) => entries.insert(key, ConfigEntry { create, modify: at, ..new.clone() }.into()),
         None => entries.remove(&key),
     };
+    if changes_policy {
+        tx.state.mesh.index_policy(&service);
+        if tx.state.all().statuses(&service).next().is_some() {
+            tx.state.catalog.touch_health(&service, &mut tx.effects);
+        }
+    }
     Reply::Done
 }
 

@@ -159,6 +159,8 @@ pub enum Event {
     Found(Box<Finding>),
     /// A token, or the anonymous one, may no longer permit what it did. The shell drops the answers that it keeps for it.
     TokenChanged(Option<Digest>),
+    /// The clients of a client agent look up this service, which has lost all its instances.
+    Missed(tribune_state::catalog::Name),
     /// The disk has space again.
     Space,
     /// An event about local services and checks.

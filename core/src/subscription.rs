@@ -78,6 +78,9 @@ pub struct Poll {
     /// The views that the agent no longer has.
     #[n(7)]
     pub dropped: Vec<ViewId>,
+    /// The services whose lookups have found no instance since the last poll. The servers do not see these lookups.
+    #[n(8)]
+    pub missed: Option<Vec<String>>,
 }
 
 impl Poll {
@@ -209,6 +212,9 @@ pub const HOLD: Duration = Duration::from_secs(20);
 
 /// The maximum number of views of one agent.
 pub const VIEWS_MAX: usize = 4_096;
+
+/// The maximum number of services without instances that an agent remembers or reports at a time.
+pub const MISSED_MAX: usize = 256;
 
 /// The maximum length of the name of a view's subject, in bytes.
 pub(crate) const NAME_LEN_MAX: usize = 512;

@@ -152,6 +152,7 @@ fn poll() -> Call {
         hold: Duration::from_secs(20),
         cluster: Some(ClusterId(8)),
         floor: Index(4),
+        missed: None,
         views: subjects().map(wanted).into(),
         dropped: vec![ViewId(5)],
     }))

@@ -142,6 +142,18 @@ groups:
         for: 1m
         annotations:
           summary: "The catalog misses changes of {{ or $labels.subject `a source` }}."
+      - alert: TribuneServiceDown
+        expr: max by (datacenter, subject) (consul_diagnose_finding{kind="service_down"})
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No instance of {{ or $labels.subject `further services` }} is healthy."
+      - alert: TribuneMassFailure
+        expr: max by (datacenter, subject) (consul_diagnose_finding{kind="mass_failure"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most instances of {{ or $labels.subject `further services` }} have failed together."
       - alert: TribuneTokenRefused
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="token_refused"})
         for: 1m

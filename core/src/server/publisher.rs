@@ -8,10 +8,12 @@ mod subscriber;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tribune_api::diagnosis::has_lost_all_instances;
 use tribune_api::plan::Consistency;
 use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::acl::Revision;
+use tribune_state::catalog::fold;
 use tribune_state::{ChangedTopic, Snapshot};
 
 use self::feeds::Feeds;
@@ -19,9 +21,10 @@ use self::subscriber::{News, Views};
 use super::consensus::Consensus;
 use super::replica::Replica;
 use crate::cx::Cx;
+use crate::event::Event;
 use crate::output::Output;
 use crate::rpc::{CallId, IncomingId, Reply, RpcError};
-use crate::subscription::{Delivery, HOLD, Poll, Updates, VIEWS_MAX};
+use crate::subscription::{Delivery, HOLD, MISSED_MAX, Poll, Updates, VIEWS_MAX};
 
 /// The agents that subscribe at this server.
 #[derive(Debug, Default)]
@@ -198,6 +201,7 @@ impl Publisher {
         let (result, at) = match standing(now, consensus, replica, poll) {
             Standing::Current(lag) => {
                 pause += times(PAUSE_PER_VIEW, poll.views.len().min(VIEWS_MAX));
+                pause += report_missed(cx, replica.view(), poll);
                 let news = take_news(cx, replica, &mut self.feeds, views, poll);
                 pause += times(
                     PAUSE_PER_KIB,
@@ -299,6 +303,16 @@ fn take_news(
     poll.dropped.drain(..).for_each(|it| views.remove(feeds, it));
     std::mem::take(&mut poll.views).into_iter().for_each(|it| views.want(cx, replica, feeds, it));
     views.news(cx, replica, feeds)
+}
+
+/// Reports the services in a poll that have lost their instances. Returns the pause for this work.
+fn report_missed(cx: &mut Cx, state: &Snapshot, poll: &mut Poll) -> Duration {
+    let Some(mut names) = poll.missed.take() else { return Duration::ZERO };
+    names.truncate(MISSED_MAX);
+    for name in names.iter().filter(|it| has_lost_all_instances(state, it)) {
+        cx.event(Event::Missed(fold(name)));
+    }
+    times(PAUSE_PER_VIEW, names.len())
 }
 
 /// When a poll without news is answered. A fleet renews its leases all the time, so these replies go out together.

@@ -10,7 +10,7 @@ use tribune_api::http::{OwnedRequest, Request, Response};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::Answer;
-use tribune_core::request::{Action, Environment, Exchange, IncomingRequest, Requester};
+use tribune_core::request::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester};
 
 use super::api::Api;
 use super::execute::execute;
@@ -25,7 +25,7 @@ pub(super) fn begin<'a>(
     requester: Requester,
 ) -> Exchange<'a> {
     let mut exchange =
-        with_environment(agent, |env| Exchange::new(incoming, route, requester, env));
+        with_snapshot(agent, |snapshot| Exchange::new(incoming, route, requester, snapshot));
     if route.kind == Kind::Bootstrap
         && let Some(file) = &agent.view().context.acl.reset_file
     {
@@ -59,16 +59,18 @@ pub(super) async fn run(
             Action::Evaluate { cost, is_new } => {
                 let _permit = edge.http_reads.permit(cost, is_new).await;
                 edge.http_reads.measure(cost, || {
-                    with_environment(agent, |env| exchange.evaluate(env, &mut || agent.new_id()));
+                    with_snapshot(agent, |snapshot| {
+                        exchange.evaluate(snapshot, &mut || agent.new_id());
+                    });
                 });
             }
             Action::Execute(task) => {
                 let result = execute(agent, exchange, task, api).await;
-                with_environment(agent, |env| exchange.on_reply(result, env));
+                with_snapshot(agent, |snapshot| exchange.on_reply(result, snapshot));
             }
             Action::Hold { mut answer, rank } => {
                 let fits = budget.hold(answer.first_piece_mut(), rank);
-                with_environment(agent, |env| exchange.on_held(answer, fits, env));
+                with_snapshot(agent, |snapshot| exchange.on_held(answer, fits, snapshot));
             }
             Action::Tolerate(text) => agent.tolerate(text),
             Action::ReleaseList(request) => release_list(agent, request),
@@ -83,18 +85,28 @@ pub(super) async fn run(
                 {
                     agent.meter().count(Counter::RpcQuery, 1);
                 }
+                if result.as_ref().is_ok_and(|it| it.response.body.starts_with(b"[]")) {
+                    on_empty_list(agent, exchange);
+                }
                 return result;
             }
         }
     }
 }
 
+fn on_empty_list(agent: &AgentHandle, exchange: &Exchange<'_>) {
+    let view = agent.view();
+    if let Some(service) = exchange.request().and_then(|it| it.looked_up_service(&view.context)) {
+        agent.on_missed(&view, service);
+    }
+}
+
 /// Passes an input to an exchange, with the agent as it is now.
-pub(super) fn with_environment<T>(
+pub(super) fn with_snapshot<T>(
     agent: &AgentHandle,
-    input: impl FnOnce(&Environment<'_>) -> T,
+    input: impl FnOnce(&AgentSnapshot<'_>) -> T,
 ) -> T {
-    input(&Environment {
+    input(&AgentSnapshot {
         view: &agent.view(),
         now: agent.now(),
         answers: agent.answers(),

@@ -12,7 +12,7 @@ use tribune_api::agent::{
     AgentCall, Counter, INTERVAL_SECS, MetricsCall, ProcessStats, Resources, Runtime, ServerMember,
     Stats, host_response,
 };
-use tribune_api::diagnosis::{self, Contact, Diagnosis, Incident, Report};
+use tribune_api::diagnosis::{self, Contact, Diagnosis, DownServices, Incident, Report};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::cbor;
@@ -40,7 +40,9 @@ pub(crate) async fn answer(
             call.response(&stats, &process)
         }
         AgentCall::Diagnose { pretty } => {
-            diagnose_for(agent, caller.token).await?.response(*pretty)
+            let diagnosis = diagnose_for(agent, caller.token).await?;
+            let shown = diagnosis.findings.into_iter().map(|it| it.shown_to(&caller.permissions));
+            Diagnosis { findings: shown.collect(), ..diagnosis }.response(*pretty)
         }
         AgentCall::Xds { list, pretty } => {
             match agent.shared().edge.xds.get().and_then(Weak::upgrade) {
@@ -97,10 +99,15 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     Ok((stats, process))
 }
 
-/// Adds the findings about auth methods, for which the leader decrypts their secrets.
+/// Adds the findings about services, and those about auth methods, for which the leader decrypts their secrets.
 async fn numbers_for_report(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), Error> {
     let (mut stats, process) = numbers(agent).await?;
     if let Some(server) = &stats.server {
+        // Without a leader, the state may be out of date.
+        if server.leads || !server.leader_addr.is_empty() {
+            let services = agent.observer().lock().services.clone();
+            stats.findings.extend(services.findings(agent.now(), &server.state));
+        }
         let journal = &agent.observer().lock().journal;
         stats.findings.extend(journal.logins(agent.now(), server, &agent.view().context));
     }
@@ -115,6 +122,23 @@ pub async fn sample(agent: &AgentHandle) {
     }
     if let Ok((_, process)) = numbers(agent).await {
         agent.observer().lock().journal.sample(agent.now(), process.total);
+    }
+    sample_services(agent).await;
+}
+
+/// A server examines the services. A client agent tells it which ones its clients have missed.
+async fn sample_services(agent: &AgentHandle) {
+    let (view, missed) = (Arc::clone(&agent.view()), agent.observer().take_missed());
+    if !view.is_server {
+        return agent.report_missed(missed);
+    }
+    let (mut watch, now) = (agent.observer().lock().services.clone(), agent.now());
+    let update = move || {
+        watch.update(now, &DownServices::find(&view.snapshot), &missed);
+        watch
+    };
+    if let Ok(watch) = spawn_blocking(update).await {
+        agent.observer().lock().services = watch;
     }
 }
 

@@ -47,7 +47,7 @@ pub fn report(event: &Event) {
         Event::OutdatedServer { name, format } => {
             error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it, or raise its max_format");
         }
-        Event::TokenChanged(_) => {}
+        Event::TokenChanged(_) | Event::Missed(_) => {}
         Event::Found(it) => warn!(target: TARGET, kind = it.kind, "{it}"),
         Event::Format(event) => report_format(*event),
         Event::Refused { name, other, reason } => {

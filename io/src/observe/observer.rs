@@ -2,26 +2,33 @@
 
 pub use crate::platform::machine;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_api::agent::{Resources, Telemetry};
-use tribune_api::diagnosis::{Diagnosis, Incident, Journal};
+use tribune_api::diagnosis::{Diagnosis, Incident, Journal, ServiceWatch};
 use tribune_base::time::Instant;
+use tribune_core::subscription::MISSED_MAX;
 use tribune_core::{Event, PoolKind};
 use tribune_gossip::Change;
+use tribune_state::catalog::Name;
 
 pub use crate::edge::observation::{diagnose, numbers, report, sample};
 
-/// The observations of a process. Reads and writes of clients do not use them.
+/// The observations of a process. Reads and writes of clients never wait for them.
 #[derive(Debug, Default)]
-pub struct Observer(Mutex<Observations>);
+pub struct Observer {
+    observations: Mutex<Observations>,
+    /// The services whose lookups have found no instance since the last sample.
+    missed: Mutex<BTreeSet<Name>>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
     pub(crate) settings: Settings,
     pub(crate) journal: Journal,
+    pub(crate) services: ServiceWatch,
     pub(crate) resources: Resources,
     pub(crate) diagnosis: Arc<Diagnosis>,
 }
@@ -65,9 +72,23 @@ impl Observer {
             }
             Event::LogIncomplete { .. } => return self.lock().journal.set_log_incomplete(true),
             Event::LogRepaired => return self.lock().journal.set_log_incomplete(false),
+            Event::Missed(service) => return self.on_missed(service.clone()),
             _ => return,
         };
         self.lock().journal.record(now, incident);
+    }
+
+    /// A lookup has found no instance of this service. Under load some are not counted, but others follow.
+    pub(crate) fn on_missed(&self, service: Name) {
+        if let Ok(mut missed) = self.missed.try_lock()
+            && missed.len() < MISSED_MAX
+        {
+            missed.insert(service);
+        }
+    }
+
+    pub(crate) fn take_missed(&self) -> BTreeSet<Name> {
+        std::mem::take(&mut self.missed.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// The diagnosis that was published last.
@@ -76,6 +97,6 @@ impl Observer {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Observations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.observations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

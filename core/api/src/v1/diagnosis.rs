@@ -6,7 +6,8 @@
 //! ```
 //!
 //! An agent finds the problems of its own machine itself (`own.rs`). Problems between agents follow from the
-//! reports of all servers (`cluster.rs`). No step needs a leader. `docs/troubleshooting.md` lists all kinds.
+//! reports of all servers (`cluster.rs`). No step needs a leader. Servers also watch the services (`services.rs`).
+//! `docs/troubleshooting.md` lists all kinds.
 
 mod bridge;
 mod cluster;
@@ -14,6 +15,7 @@ mod journal;
 mod lasting;
 mod login;
 mod own;
+mod services;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +34,7 @@ pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 pub use own::engine_unreachable;
+pub use services::{DownServices, ServiceWatch, has_lost_all_instances};
 
 /// The problems that an agent has found.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tribune_acl::Caller;
 use tribune_api::acl::Credential;
-use tribune_api::dns::{self, Config, Question};
+use tribune_api::dns::{self, Config, Question, Rcode};
 use tribune_base::rng::Rng;
 use tribune_core::View;
 use tribune_core::request::dns::{Attempt, answer_for};
+use tribune_state::excerpt::Subject;
 
 use super::recursor::Recursion;
 use crate::handle::AgentHandle;
@@ -120,7 +121,13 @@ impl Source for Catalog {
     }
 
     fn answer(&self, question: &Question<'_>, config: &Config, rng: &mut Rng) -> dns::Answer {
-        let step = self.attempt.step((&self.agent.view(), self.agent.now()), question, config, rng);
+        let view = self.agent.view();
+        let step = self.attempt.step((&view, self.agent.now()), question, config, rng);
+        if step.answer.rcode == Rcode::NxDomain
+            && let dns::Source::Excerpt(Subject::Service(name)) = dns::source(question, config)
+        {
+            self.agent.on_missed(&view, name);
+        }
         if let Some(text) = step.tolerated {
             self.agent.tolerate(text);
         }

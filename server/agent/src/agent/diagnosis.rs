@@ -46,6 +46,7 @@ pub(super) fn log(finding: &Finding) {
         // Each start and each election begins with an outage.
         Severity::Critical if !finding.is_outage() => error!(kind, "{text}"),
         Severity::Critical | Severity::Warning => warn!(kind, "{text}"),
+        Severity::Notice if finding.is_about_service() => warn!(kind, "{text}"),
         Severity::Notice => info!(kind, "{text}"),
     }
 }

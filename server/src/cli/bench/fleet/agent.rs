@@ -152,6 +152,7 @@ impl Agent {
             hold,
             cluster: self.cluster,
             floor: self.views.iter().map(|it| it.1).fold(self.through, Index::max),
+            missed: None,
             views: unreported.iter().map(wanted).collect(),
             dropped: Vec::new(),
         }

@@ -1,0 +1,258 @@
+//! The services that clients cannot use, with the likely cause.
+//!
+//! ```text
+//!   state ──> DownServices ──┬──> ServiceWatch ──> findings
+//!   lookups without a result ┘
+//! ```
+//!
+//! Each server has its own watch, so an election loses nothing. These are faults of applications, and the cluster works. So
+//! the findings are notices, which fail neither `diagnose` nor a readiness probe.
+
+mod cause;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use percent_encoding::percent_decode_str;
+use tribune_acl::{Access, Permissions, Resource};
+use tribune_base::bug;
+use tribune_base::time::{Duration, Instant};
+use tribune_base::tree::Tree;
+use tribune_state::catalog::{Name, Position, fold};
+use tribune_state::{Reader, Snapshot, Status};
+
+use self::cause::Cause;
+use super::Severity::Notice;
+use super::{Finding, list};
+use crate::cached::is_local;
+use crate::endpoint::Listing;
+use crate::plan::Context;
+use crate::wire::http::Request;
+
+/// The services that have critical instances and no healthy one, at one moment.
+#[derive(Debug)]
+pub struct DownServices<'a> {
+    state: &'a Snapshot,
+    /// Each with the time for which that is no problem.
+    grace: BTreeMap<Name, Duration>,
+}
+
+/// Knows for how long each service has been unusable. Cloning takes constant time.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceWatch(Tree<Name, Outage>);
+
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    /// From then on, it is longer than a deployment takes.
+    due: Instant,
+    /// When the service was last seen down, or was looked up without having instances.
+    confirmed: Instant,
+    /// Without instances, the service is forgotten then.
+    expires: Instant,
+}
+
+/// What clients can get of a service.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Availability {
+    /// A healthy instance, or nothing because the operator has put all into maintenance.
+    AsIntended,
+    Down,
+    NoInstances,
+}
+
+impl<'a> DownServices<'a> {
+    /// Examines the services that have a critical check. This can take long.
+    pub fn find(state: &'a Snapshot) -> Self {
+        let rows = state.all();
+        let (mut names, mut on_failed_node) = (BTreeSet::new(), BTreeSet::new());
+        for check in rows.checks_from(Some(Status::Critical), Position::default()) {
+            if check.is_of_node() {
+                let services =
+                    rows.node_services(&check.node).1.into_iter().flat_map(|it| it.services);
+                on_failed_node.extend(services.map(|it| fold(&it.name)));
+            } else {
+                names.insert(fold(&check.service_name));
+            }
+        }
+        let mut grace = BTreeMap::new();
+        for name in names.union(&on_failed_node) {
+            if availability(rows, name) == Availability::Down {
+                let has_failed =
+                    on_failed_node.contains(name) || cause::has_failed_instance(rows, name);
+                grace.insert(name.clone(), if has_failed { RESTART_MAX } else { START_MAX });
+            }
+        }
+        Self { state, grace }
+    }
+}
+
+impl ServiceWatch {
+    /// Call this every few seconds, with the services whose lookups have found no instance since the last call.
+    pub fn update(&mut self, now: Instant, down: &DownServices<'_>, missed: &BTreeSet<Name>) {
+        let rows = down.state.all();
+        for (name, grace) in &down.grace {
+            self.confirm(now, name, *grace, SEEN_MEMORY);
+        }
+        for name in missed.iter().filter(|it| has_lost_all_instances(down.state, it)) {
+            self.confirm(now, name, START_MAX, LOOKUP_MEMORY);
+        }
+        for (name, outage) in self.0.clone().iter() {
+            let is_over = match availability(rows, name) {
+                Availability::AsIntended => true,
+                Availability::Down => false,
+                Availability::NoInstances => outage.expires <= now,
+            };
+            if is_over {
+                self.0.remove(name);
+            }
+        }
+    }
+
+    fn confirm(&mut self, now: Instant, name: &Name, grace: Duration, memory: Duration) {
+        let mut outage = Outage { due: now + grace, confirmed: now, expires: now + memory };
+        if let Some(old) = self.0.get(name) {
+            outage.due = outage.due.min(old.due);
+            outage.expires = outage.expires.max(old.expires);
+        }
+        self.0.insert(name.clone(), outage);
+    }
+
+    /// The findings `service_down` and `mass_failure`.
+    pub fn findings(&self, now: Instant, state: &Snapshot) -> Vec<Finding> {
+        let rows = state.all();
+        let is_due = |name: &str, outage: &Outage| match availability(rows, name) {
+            Availability::AsIntended => false,
+            Availability::Down => outage.due <= now && !bug!(C07),
+            Availability::NoInstances => outage.due <= outage.confirmed,
+        };
+        let down = self.0.iter().filter(|(name, outage)| is_due(name, outage));
+        let down: Vec<&str> = down.map(|it| &**it.0).collect();
+        let mass_failures: Vec<_> = rows.mass_failure_names().collect();
+        let mut findings = Vec::new();
+        findings.extend(down.iter().take(FINDINGS_MAX).map(|it| service_down(rows, it)));
+        findings.extend(rest(SERVICE_DOWN, &down, "have no healthy instance either"));
+        findings.extend(mass_failures.iter().take(FINDINGS_MAX).map(|it| mass_failure(rows, it)));
+        findings.extend(rest(MASS_FAILURE, &mass_failures, "have a mass failure too"));
+        findings
+    }
+}
+
+impl Finding {
+    /// Whether this is about an application, and not about the cluster.
+    pub fn is_about_service(&self) -> bool {
+        [SERVICE_DOWN, MASS_FAILURE].contains(&self.kind.as_str())
+    }
+
+    /// The finding for a caller with these permissions. The cause of a service's failure quotes its checks.
+    #[must_use]
+    pub fn shown_to(self, permissions: &Permissions) -> Self {
+        let reads_service = match self.subject.as_bytes() {
+            b"" => permissions.reads_all(&[Resource::Service]),
+            name => Access::Read <= permissions.access(Resource::Service, name),
+        };
+        if !self.is_about_service() || reads_service && permissions.reads_all(&[Resource::Node]) {
+            return self;
+        }
+        let subject = if self.subject.is_empty() { "further services" } else { &self.subject };
+        let problem = format!("Most or all instances of {subject} have failed.");
+        let advice = "To see the cause, use a token that may read the service and all nodes.";
+        self.severity.finding(&self.kind, &self.subject, problem, advice)
+    }
+}
+
+impl Request<'_> {
+    /// The service of this datacenter whose instances the request asks for. A blocking query does not count, because a watcher
+    /// also follows a service that is meant to be absent.
+    pub fn looked_up_service(&self, context: &Context) -> Option<Name> {
+        let route = self.route();
+        let is_lookup = matches!(route.cached, Some(Listing::Health | Listing::Instances))
+            && !route.may_block(self.query)
+            && is_local(self, context);
+        is_lookup.then(|| fold(&percent_decode_str(route.remainder(self.path)).decode_utf8_lossy()))
+    }
+}
+
+/// Whether a service has had instances, as far as the history goes back, and has none now.
+pub fn has_lost_all_instances(state: &Snapshot, name: &str) -> bool {
+    let rows = state.all();
+    rows.statuses(name).next().is_none() && rows.service_history(name).next().is_some()
+}
+
+fn availability(rows: Reader<'_>, name: &str) -> Availability {
+    let mut found = Availability::NoInstances;
+    for (_, status) in rows.statuses(name) {
+        match status {
+            Status::Passing | Status::Warning => return Availability::AsIntended,
+            Status::Critical => found = Availability::Down,
+            Status::Maintenance if found == Availability::Down => {}
+            Status::Maintenance => found = Availability::AsIntended,
+        }
+    }
+    found
+}
+
+fn service_down(rows: Reader<'_>, name: &str) -> Finding {
+    let Some(cause) = Cause::find(rows, name) else {
+        let problem = format!(
+            "The service {name} has lost all its instances, and clients may still need it."
+        );
+        let advice = "Start its instances, or check why they were deregistered: the page of the service has its history. \
+                      If it is meant to be gone, stop the clients that look it up.";
+        return Notice.finding(SERVICE_DOWN, name, problem, advice);
+    };
+    let problem = format!(
+        "The service {name} has no healthy instance. {cause} {}",
+        effect(rows, name, "no instance")
+    );
+    Notice.finding(SERVICE_DOWN, name, problem, cause.advice())
+}
+
+fn mass_failure(rows: Reader<'_>, name: &str) -> Finding {
+    let cause = Cause::find(rows, name);
+    let problem = format!(
+        "Most instances of the service {name} have failed together. {}{}",
+        cause.as_ref().map(|it| format!("{it} ")).unwrap_or_default(),
+        effect(rows, name, "no failed instance"),
+    );
+    let advice = cause.map_or("Check the instances that are in maintenance.", |it| it.advice());
+    Notice.finding(MASS_FAILURE, name, problem, advice)
+}
+
+/// What clients get. `usually` is that unless failed instances are kept.
+fn effect(rows: Reader<'_>, name: &str, usually: &str) -> String {
+    if rows.is_failing_open(name) {
+        "It fails open, so clients get failed instances.".to_owned()
+    } else if rows.mass_failure(name).is_some_and(|it| it.keeps) {
+        "Clients still get the failed instances, for a limited time.".to_owned()
+    } else {
+        format!("Clients get {usually}.")
+    }
+}
+
+/// One finding for the services that get none of their own.
+fn rest(kind: &str, names: &[&str], predicate: &str) -> Option<Finding> {
+    let rest = names.get(FINDINGS_MAX..).filter(|it| !it.is_empty())?;
+    let problem = format!("Further services {predicate}: {}.", list(rest));
+    let advice =
+        "Look for a cause that they share, such as the network, failed nodes or a dependency.";
+    Some(Notice.finding(kind, "", problem, advice))
+}
+
+const SERVICE_DOWN: &str = "service_down";
+const MASS_FAILURE: &str = "mass_failure";
+
+/// For so long, an instance that has been healthy may be restarting.
+const RESTART_MAX: Duration = Duration::from_secs(10);
+
+/// For so long, a deployment may have removed the old instances before the new ones pass.
+const START_MAX: Duration = Duration::from_secs(60);
+
+/// After the removal of its failed instances, the lookups of a service have this time to reach a server.
+const SEEN_MEMORY: Duration = Duration::from_secs(30);
+
+/// For so long after a lookup, clients count as needing the service.
+const LOOKUP_MEMORY: Duration = Duration::from_secs(90);
+
+/// Each finding is also a series of a metric.
+const FINDINGS_MAX: usize = 32;

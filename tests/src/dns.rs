@@ -1,6 +1,6 @@
 //! Encodes DNS queries and decodes responses (RFC 1035) without the DNS library of the agent.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread;
 
 /// Encodes a query of type A for `name`, which must not end with a dot.
@@ -58,4 +58,12 @@ pub fn first_ttl(answer: &[u8]) -> Option<u32> {
     };
     let ttl = name_end(name_end(12) + 4) + 4;
     Some(u32::from_be_bytes(answer[ttl..ttl + 4].try_into().ok()?))
+}
+
+/// Returns the addresses in the answer section, which must have only records of type A with compressed names.
+pub fn addresses(answer: &[u8]) -> Vec<Ipv4Addr> {
+    const RECORD_LEN: usize = 16;
+    let name_len = answer[12..].iter().position(|it| *it == 0).expect("a name ends with a zero");
+    let records = answer[12 + name_len + 5..].chunks(RECORD_LEN).take(answer_count(answer).into());
+    records.map(|it| Ipv4Addr::new(it[12], it[13], it[14], it[15])).collect()
 }

@@ -1,6 +1,6 @@
 """Unmodified grpcio follows services through a client agent of a secure cluster."""
 
-import asyncio, concurrent.futures, itertools, signal
+import asyncio, concurrent.futures, itertools, signal, subprocess
 from cluster import *
 
 os.environ["GRPC_VERBOSITY"] = "none"
@@ -116,6 +116,57 @@ def splits_for_a_canary():
     has_shares(shop, {9200: 45, 9201: 45, 9202: 10})
     register("shop", 9202, status="critical", Meta={"version": "2"})
     reaches(shop, 9200, 9201)
+
+
+class ZonedProgram:
+    """A program in a zone that calls `big` over one channel, as often as each line of its input says."""
+
+    CODE = """import grpc, sys
+call = grpc.insecure_channel('xds:///big').unary_unary('/test/Port')
+for line in sys.stdin: print(*(call(b'', timeout=30).decode() for _ in range(int(line))), flush=True)"""
+
+    def __init__(self, zone: str) -> None:
+        env = {**os.environ, "GRPC_XDS_BOOTSTRAP_CONFIG": bootstrap(token, f"-zone={zone}")}
+        self.process = subprocess.Popen([sys.executable, "-c", self.CODE], env=env, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def ports(self, count: int) -> list[int]:
+        print(count, file=self.process.stdin, flush=True)
+        ports = [int(it) for it in self.process.stdout.readline().split()]
+        assert len(ports) == count, "a call has failed"
+        return ports
+
+
+def keeps_calls_in_their_zone():
+    zones = {"a": range(10000, 10100), "b": range(10100, 10200), "c": range(10200, 10300)}
+    for zone, ports in zones.items():
+        for port in ports:
+            serve_instance("big", port, Locality={"Zone": zone})
+    assert "Warning" not in write_entry('kind = "service-resolver"  name = "big"  prioritize_by_locality { mode = "failover" }')
+    programs = {zone: ZonedProgram(zone) for zone in zones}
+    for zone, program in programs.items():
+        eventually(f"calls stay in {zone}", lambda: set(program.ports(500)) == set(zones[zone]))
+    for lost, port in enumerate(zones["a"], 1):
+        register("big", port, status="critical", Locality={"Zone": "a"})
+        programs["a"].ports(5)
+        if lost in (40, 70, 90, 100):
+            alive = set(range(port + 1, 10300))
+            eventually("all instances get calls", lambda: set(programs["a"].ports(3000)) | set(range(10100, 10300)) == alive)
+            loads = collections.Counter(port for it in programs.values() for port in it.ports(2000))
+            ratio = max(loads.values()) / (6000 / len(alive))
+            print(f"without {lost} instances, the busiest has {ratio:.2f} times the mean load")
+            assert ratio <= 2, loads
+    [it.process.kill() for it in programs.values()]
+    [instances.pop(port).stop(0) for port in range(10000, 10300)]
+
+
+def fails_open():
+    serve_instance("open", 9500, status="critical")
+    call = dial("open")
+    reaches(call, "UNAVAILABLE")
+    write_entry('kind = "service-defaults"  name = "open"  fail_open = true')
+    reaches(call, 9500)
+    serve_instance("open", 9501)
+    reaches(call, 9501)
 
 
 def has_thousands_of_open_calls():
@@ -279,7 +330,7 @@ token, accessor = created["SecretID"], created["AccessorID"]
 os.environ["GRPC_XDS_BOOTSTRAP_CONFIG"] = bootstrap(token)
 web, shop = dial("web"), dial("shop")
 for test in [follows_a_rolling_deployment, obeys_weights_health_and_tags, splits_for_a_canary, fails_over_to_another_datacenter,
-             gets_retries_and_timeouts, has_thousands_of_open_calls,
+             gets_retries_and_timeouts, keeps_calls_in_their_zone, fails_open, has_thousands_of_open_calls,
              connects_over_tls_and_a_socket, needs_the_permissions_of_http, outlasts_its_agent, follows_the_default_token,
              opens_channels_without_servers, loses_its_endpoints_with_its_token]:
     began = time.time()

@@ -4,7 +4,7 @@ use tribune_acl::ClusterKeys;
 use tribune_base::time::Duration;
 use tribune_state::kv_history::Rule;
 use tribune_state::limits::Limits;
-use tribune_state::{mass_failure, mesh};
+use tribune_state::{Locality, mass_failure, mesh};
 
 use crate::v1::acl;
 
@@ -15,6 +15,8 @@ pub struct Context {
     pub datacenter: String,
     /// The name of the agent's node.
     pub node: String,
+    /// Where the agent and its clients are.
+    pub locality: Option<Locality>,
     /// Indent all JSON: `-dev`.
     pub pretty_always: bool,
     /// Show clients the addresses tagged `wan` of nodes and services in other datacenters.
@@ -72,6 +74,7 @@ impl Context {
         Self {
             datacenter: datacenter.into(),
             node: node.into(),
+            locality: None,
             pretty_always: false,
             translate_wan_addrs: false,
             kv_value_max: 512 << 10,

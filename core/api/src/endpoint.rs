@@ -85,7 +85,7 @@ impl Endpoint {
     }
 
     /// The same with properties that depend on the remainder of the path, which is still percent-encoded.
-    pub(crate) const fn with_by_remainder(self, properties: fn(&str) -> Properties) -> Self {
+    pub(crate) const fn with_properties_from(self, properties: fn(&str) -> Properties) -> Self {
         Self { properties: PropertySource::ByRemainder(properties), ..self }
     }
 }

@@ -7,7 +7,7 @@ use tribune_acl::{Access, Caller, Needs, Resource, Visibility};
 use tribune_base::id::Index;
 use tribune_state::excerpt::Subject;
 use tribune_state::mesh::{self, Route};
-use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
+use tribune_state::{Locality, Node, Reader, Snapshot, Topic, catalog};
 
 use crate::endpoint::Query;
 use crate::filter::{Filter, Row};
@@ -187,6 +187,8 @@ pub struct Selection {
     pub wan_addresses: bool,
     /// Whether to list the instances of a service, or its proxies or gateways.
     pub route: Route,
+    /// List only the instances that a caller there should use, and those in that zone first.
+    pub preferred_zone: Option<Locality>,
 }
 
 impl Answer {
@@ -233,11 +235,14 @@ impl Answer {
         self
     }
 
-    /// Adds a header if `service` has a mass failure.
+    /// Adds a header if `service` fails open, or has a mass failure.
     pub(crate) fn about(mut self, service: &str, rows: Reader<'_>) -> Self {
-        self.header = rows
-            .mass_failure(service)
-            .map(|it| if it.keeps { &(MASS_FAILURE, "keep") } else { &(MASS_FAILURE, "report") });
+        self.header = match rows.mass_failure(service) {
+            _ if rows.is_failing_open(service) => Some(&(MASS_FAILURE, "fail-open")),
+            Some(failure) if failure.keeps => Some(&(MASS_FAILURE, "keep")),
+            Some(_) => Some(&(MASS_FAILURE, "report")),
+            None => None,
+        };
         self
     }
 

@@ -69,6 +69,7 @@
 
 pub mod admission;
 mod ask;
+pub mod balance;
 pub mod cached;
 #[doc(hidden)]
 pub mod compat;

@@ -106,7 +106,7 @@ impl Selection {
 
     /// Whether the rows are in the order of their keys.
     fn has_cursors(&self) -> bool {
-        self.near.is_none() && self.route == Route::Direct
+        self.near.is_none() && self.route == Route::Direct && self.preferred_zone.is_none()
     }
 }
 
@@ -124,6 +124,9 @@ impl Ask<'_> {
         let (limit, after) = (self.filled("limit"), self.bytes("after"));
         if limit.is_none() && after.is_empty() {
             return self.read(list);
+        }
+        if !after.is_empty() && list.selection().is_some_and(|it| it.preferred_zone.is_some()) {
+            return Err(Error::bad("Cannot specify ?after with ?prefer-zone"));
         }
         if !after.is_empty() && list.selection().is_some_and(|it| !it.has_cursors()) {
             return Err(Error::bad(

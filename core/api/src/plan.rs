@@ -207,7 +207,7 @@ impl Plan {
         if matches!(self, Self::Read(read) if read.query.execution().is_some()) {
             wan::marked(request, context)
         } else {
-            request.to_owned(&context.node)
+            request.to_owned(&context.node).with_own_zone(context)
         }
     }
 
@@ -232,7 +232,7 @@ impl Remote {
     /// The request for the other datacenter. With `translate_wan_addrs`, a parameter requests the
     /// addresses tagged `wan`.
     pub fn addressed(&self, request: &Request<'_>, context: &Context) -> OwnedRequest {
-        wan::marked(request, context)
+        wan::marked(request, context).with_own_zone(context)
     }
 }
 

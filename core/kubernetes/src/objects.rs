@@ -100,6 +100,7 @@ pub(crate) struct Endpoint {
     pub(crate) conditions: Conditions,
     pub(crate) node_name: Option<String>,
     pub(crate) target_ref: Option<Reference>,
+    pub(crate) zone: Option<String>,
 }
 
 #[derive(Debug, Deserialize, Default, PartialEq)]

@@ -25,6 +25,15 @@ pub(crate) struct Instance {
     #[serde(deserialize_with = "null_is_empty")]
     pub(crate) meta: BTreeMap<String, String>,
     pub(crate) weights: Weights,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) locality: Option<Locality>,
+}
+
+/// An endpoint names no region.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Locality {
+    pub(crate) zone: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]

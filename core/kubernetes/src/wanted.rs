@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::annotations::{Annotations, PortChoice};
 use crate::mapping::{Mapping, NodePortAddress};
 use crate::objects::{Endpoint, Node, Port, Service, Slice};
-use crate::rows::{Health, Instance, id_prefix};
+use crate::rows::{Health, Instance, Locality, id_prefix};
 
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
@@ -81,7 +81,7 @@ impl Wanted {
                     continue;
                 }
                 let instance = chosen.and_then(|it| at(it, &|it| it.node_port));
-                this.add((&prefix, node), instance, health);
+                this.add((&prefix, node), instance.map(|it| in_zone_of(it, endpoint)), health);
             } else if let Some(address) = endpoint.addresses.first() {
                 // After a port is renamed, the slices have its old name for a moment.
                 let number = |port: &Port| slice.ports.iter().find(|it| it.name == port.name)?.port;
@@ -129,5 +129,10 @@ fn of_endpoint(mut instance: Instance, endpoint: &Endpoint) -> Instance {
             &value[..value.floor_char_boundary(tribune_local::definition::META_VALUE_LEN_MAX)];
         instance.meta.insert(format!("external-k8s-{key}"), value.to_owned());
     }
-    instance
+    in_zone_of(instance, endpoint)
+}
+
+fn in_zone_of(instance: Instance, endpoint: &Endpoint) -> Instance {
+    let zone = endpoint.zone.clone().filter(|it| !it.is_empty());
+    Instance { locality: zone.map(|zone| Locality { zone }), ..instance }
 }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
+use tribune_state::Locality;
 use tribune_state::limits::Limits;
 
 /// The settings of [`LocalServices`](crate::LocalServices). [`Config::new`] has the defaults.
@@ -22,6 +23,8 @@ pub struct Config {
     pub meta: BTreeMap<String, String>,
     /// The datacenter of the node.
     pub datacenter: String,
+    /// Where the services are that name no locality.
+    pub locality: Option<Locality>,
 
     /// Where checks that start programs may come from.
     pub script_checks: ScriptChecks,
@@ -82,6 +85,7 @@ impl Config {
             tagged_addresses: BTreeMap::new(),
             meta: BTreeMap::new(),
             datacenter: "dc1".into(),
+            locality: None,
             script_checks: ScriptChecks::default(),
             output_max: 4096,
             discard_check_output: false,

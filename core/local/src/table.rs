@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use tribune_state::{Check, Node, Service, ServiceAddress, Weights};
+use tribune_state::{Check, Locality, Node, Service, ServiceAddress, Weights};
 
 use crate::check::{CheckSource, LocalCheck};
 use crate::config::Config;
@@ -161,7 +161,7 @@ fn alias_key(check: &LocalCheck) -> Option<(String, String)> {
 }
 
 /// The row for `definition`, which must be valid.
-pub(crate) fn service_row(definition: &ServiceDefinition) -> Service {
+pub(crate) fn service_row(definition: &ServiceDefinition, agent: Option<&Locality>) -> Service {
     let written = definition.weights.as_ref();
     let weights = written.map(|it| Weights { passing: it.passing, warning: it.warning });
     let address =
@@ -189,7 +189,7 @@ pub(crate) fn service_row(definition: &ServiceDefinition) -> Service {
         weights: weights.unwrap_or_default(),
         enable_tag_override: definition.enable_tag_override,
         kind: definition.kind.as_str().into(),
-        mesh: definition.mesh.row(&definition.kind),
+        mesh: definition.mesh.row_at(&definition.kind, agent),
         ..Service::default()
     }
 }

@@ -6,7 +6,7 @@ use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
 use crate::pending::{Pending, RequestId, ServerRequest};
-use crate::rpc::calls::{CUT_OFF_MAX, Origin, Target};
+use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Forward, Reply, Request, RpcError};
 
 impl Agent {
@@ -16,13 +16,10 @@ impl Agent {
         if server.is_none() {
             self.tokens.on_forward(cx, &forward.request);
         }
-        // The client of a question that no view answers learns at once that the servers are gone.
-        if lookups.is_cut_off()
-            && matches!(forward.request, Request::Dns(_))
-            && cx.directory.knows_own_server()
+        if let Request::Dns(_) = forward.request
+            && let Some(deadline) = lookups.deadline_of_questions(cx)
         {
             cx.pending.wait(id, Pending::Forwarded, Instant::NEVER);
-            let deadline = cx.now() + CUT_OFF_MAX;
             return cx.call(
                 Call::Forward(forward),
                 Target::AnyServer,

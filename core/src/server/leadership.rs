@@ -62,6 +62,8 @@ pub(crate) struct Leadership {
     replication: KvReplication,
     /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
+    /// The configured entries that this leader has not yet proposed.
+    entries: Vec<mesh::ConfigEntry>,
 }
 
 /// The components that the duties use.
@@ -144,6 +146,7 @@ impl Leadership {
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
             leaving: BTreeMap::new(),
+            entries: cx.config().context.config_entries.clone(),
         }
     }
 
@@ -152,11 +155,7 @@ impl Leadership {
         self.acl.configure(leader);
         self.catalog.begin(leader);
         Health::begin(leader);
-        for entry in leader.cx.config().context.config_entries.clone() {
-            // This fails only if the server no longer leads. The next leader then stores its own.
-            _ = leader
-                .propose(mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) });
-        }
+        self.create_entries(leader);
         let settings = leader.cx.config().autopilot.clone();
         let (_, row) = leader.replica.view().all().autopilot();
         if row.is_none() && settings != Settings::default() {
@@ -175,6 +174,19 @@ impl Leadership {
         }
     }
 
+    /// Creates the configured entries unless they exist. One in a new format waits until all servers support that.
+    fn create_entries(&mut self, leader: &mut LeaderContext<'_>) {
+        if self.entries.is_empty() {
+            return;
+        }
+        let usable = leader.usable_format();
+        for entry in self.entries.extract_if(.., |it| it.format() <= usable) {
+            // This fails only if the server no longer leads. The next leader then stores its own.
+            _ = leader
+                .propose(mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) });
+        }
+    }
+
     /// Executes the duties that are due.
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
         self.expiry.handle_timeout(leader);
@@ -182,6 +194,7 @@ impl Leadership {
         self.tombstones.handle_timeout(leader);
         if self.autopilot.poll_timeout() <= leader.cx.now() {
             self.run_autopilot(leader);
+            self.create_entries(leader);
         }
         self.catalog.handle_timeout(leader);
         self.acl.advance(leader);

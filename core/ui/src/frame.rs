@@ -33,6 +33,8 @@ pub struct Frame<'a> {
     pub critical_nodes: usize,
     /// The services of which most instances have failed together, and whether clients still get those.
     pub mass_failures: Vec<(&'a str, bool)>,
+    /// The services that fail open now.
+    pub failing_open: Vec<&'a str>,
     /// Whether the leader did not confirm that the page is up to date.
     pub is_unconfirmed: bool,
     /// Without a leader: when the state last changed.
@@ -183,6 +185,7 @@ impl Frame<'_> {
                 main #main tabindex="-1" {
                     @if self.is_unconfirmed { (self.unconfirmed()) }
                     (self.mass_failure_note())
+                    (self.fail_open_note())
                     (content)
                 }
             }
@@ -266,22 +269,44 @@ impl Frame<'_> {
     /// The note above the content while services have a mass failure.
     fn mass_failure_note(&self) -> Markup {
         let Some((_, are_kept)) = self.mass_failures.first() else { return html! {} };
-        let (named, others) = self.mass_failures.split_at(self.mass_failures.len().min(5));
+        let names: Vec<_> = self.mass_failures.iter().map(|it| it.0).collect();
         html! {
             p.note.crit role="status" {
                 span.s.crit aria-hidden="true" {}
                 span {
-                    b { "Mass failure. " } "Most instances of "
-                    @for (n, (name, _)) in named.iter().enumerate() {
-                        @if n != 0 { ", " }
-                        a href=(self.links.service(name)) { (name) }
-                    }
-                    @if !others.is_empty() { " and " (others.len()) " more" }
+                    b { "Mass failure. " } "Most instances of " (self.service_links(&names))
                     " have failed together. "
                     @if *are_kept { "Clients still get them, for a limited time." }
                     @else { "Clients no longer get them." }
                 }
             }
+        }
+    }
+
+    /// The note above the content while services fail open.
+    fn fail_open_note(&self) -> Markup {
+        html! {
+            @if !self.failing_open.is_empty() {
+                p.note.crit role="status" {
+                    span.s.crit aria-hidden="true" {}
+                    span {
+                        b { "Failing open. " } "No instance of " (self.service_links(&self.failing_open))
+                        " passes its checks. Clients get failing instances instead."
+                    }
+                }
+            }
+        }
+    }
+
+    /// Links to the first services, and the number of the others.
+    fn service_links(&self, names: &[&str]) -> Markup {
+        let (named, others) = names.split_at(names.len().min(5));
+        html! {
+            @for (n, name) in named.iter().enumerate() {
+                @if n != 0 { ", " }
+                a href=(self.links.service(name)) { (name) }
+            }
+            @if !others.is_empty() { " and " (others.len()) " more" }
         }
     }
 

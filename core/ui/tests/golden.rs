@@ -189,6 +189,7 @@ fn frame(text: &str, section: Section) -> Frame<'_> {
         critical_services: 1,
         critical_nodes: 0,
         mass_failures: Vec::new(),
+        failing_open: Vec::new(),
         is_unconfirmed: false,
         last_change: AT,
         failed_servers: vec![text],

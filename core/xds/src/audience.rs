@@ -1,4 +1,4 @@
-//! The streams with one token, and what they share: the names that they follow, and the feeds for these names.
+//! The streams with one token and one locality, and what they share: the names that they follow, and the feeds for these names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tribune_base::bug;
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
-use crate::balance::{self, Locality, Tier};
+use crate::balance::{self, Locality};
 use crate::call_policy::CallPolicy;
 use crate::discovery::{Cx, Output, StreamId};
 use crate::entries::ENTRY_KINDS;
@@ -19,10 +19,11 @@ use crate::name::{self, Name};
 use crate::request::{place_of, shortened};
 use crate::resource::{self, Kind};
 use crate::route::{Policy, Route, Target};
-use crate::source::{Failure, Query, Reading, Rows, Selection, Source};
+use crate::source::{AudienceKey, Failure, Query, Reading, Rows, Selection, Source};
 
 #[derive(Debug)]
 pub(crate) struct Audience {
+    key: AudienceKey,
     token: Option<Secret>,
     /// The address of the newest stream.
     pub(crate) client: SocketAddr,
@@ -53,8 +54,14 @@ pub(crate) struct Followed {
 }
 
 impl Audience {
-    pub(crate) fn new(cx: &mut Cx, token: Option<Secret>, client: SocketAddr) -> Self {
+    pub(crate) fn new(
+        cx: &mut Cx,
+        key: AudienceKey,
+        token: Option<Secret>,
+        client: SocketAddr,
+    ) -> Self {
         let mut this = Self {
+            key,
             token,
             client,
             stream_count: 0,
@@ -147,7 +154,8 @@ impl Audience {
         self.feeds.entry(source.clone()).or_default().query = id;
         let (client, token, pause) = (self.client, self.token.clone(), next.pause);
         let parameters = parameters + &next.parameters;
-        let query = Query { id, pause, client, token, source, path, parameters };
+        let audience = self.key.clone();
+        let query = Query { id, pause, client, token, audience, source, path, parameters };
         cx.outputs.push_back(Output::Ask(Box::new(query)));
     }
 
@@ -217,7 +225,7 @@ impl Audience {
     /// Makes the endpoints of a name anew, and reports what has changed.
     fn refresh(&mut self, cx: &mut Cx, name: &Arc<str>) {
         let Some(Followed { route, resource, .. }) = self.names.get(name) else { return };
-        let localities = route.as_ref().and_then(|it| self.localities(it, resource.is_none()));
+        let localities = route.as_ref().and_then(|it| self.localities(cx, it, resource.is_none()));
         let problems = self.problems(route.as_ref());
         let Some(followed) = self.names.get_mut(name) else { return };
         for problem in problems.difference(&followed.problems) {
@@ -260,7 +268,7 @@ impl Audience {
 
     /// `None`: the endpoints are unknown, so clients keep those that they have. Before the first update of a name, they
     /// may have some of a datacenter that is down, from an earlier run of the agent.
-    fn localities(&self, route: &Route, is_first: bool) -> Option<Vec<Locality>> {
+    fn localities(&self, cx: &Cx, route: &Route, is_first: bool) -> Option<Vec<Locality>> {
         let (mut splits, mut is_unknown) = (Vec::new(), false);
         for (share, targets) in &route.splits {
             let mut tiers = Vec::new();
@@ -268,9 +276,10 @@ impl Audience {
                 let is_remote = !target.selection.datacenter.is_empty();
                 match self.state_of(target) {
                     (Some(instances), error) => {
-                        let tier = tier(target, instances);
-                        let is_doubtful = is_remote && error.is_some();
-                        tiers.extend((!tier.instances.is_empty()).then_some((is_doubtful, tier)));
+                        let rank = (instances.are_all_kept, is_remote && error.is_some());
+                        let caller = self.preferred_zone(cx, target);
+                        let own = balance::tiers(target, instances, caller);
+                        tiers.extend(own.into_iter().map(|it| (rank, it)));
                     }
                     (None, _) if !tiers.is_empty() => {}
                     // A datacenter that is down must not hold up the others.
@@ -278,18 +287,31 @@ impl Audience {
                     (None, _) => return None,
                 }
             }
-            // Envoy stays with a priority until it is empty, so a datacenter that does not answer comes last.
+            // Envoy stays with a priority until it is empty, so a datacenter that does not answer comes after the
+            // others. Instances that are known to fail come last.
             tiers.sort_by_key(|it| it.0);
             splits.push((*share, tiers.into_iter().map(|it| it.1).collect()));
         }
         Some(balance::localities(&splits)).filter(|it| !it.is_empty() || !is_unknown)
     }
 
+    /// Where the clients are, if the resolver of a target says that they prefer their own zone.
+    fn preferred_zone<'a>(
+        &'a self,
+        cx: &'a Cx,
+        target: &Target,
+    ) -> Option<&'a tribune_state::Locality> {
+        let [resolvers, ..] = self.policy()?;
+        resolvers.0.get(&target.selection.service).filter(|it| it.prefers_zone)?;
+        self.key.locality.as_ref().or(cx.zone.locality.as_ref())
+    }
+
     /// The problems of a name, and the targets that have no instance. That is too common for the log.
     pub(crate) fn explain(&self, cx: &Cx, followed: &Followed) -> Vec<String> {
         let mut lines = Vec::from_iter(followed.problems.iter().cloned());
         for target in followed.route.iter().flat_map(Route::targets) {
-            if self.state_of(target).0.is_some_and(|it| tier(target, it).instances.is_empty()) {
+            if self.state_of(target).0.is_some_and(|it| balance::tiers(target, it, None).is_empty())
+            {
                 let Selection { service, tag, datacenter, .. } = &target.selection;
                 let subject = match tag.as_str() {
                     "" => target.label.clone(),
@@ -327,9 +349,4 @@ impl Audience {
 
 fn source_of(target: &Target) -> Source {
     Source::Instances(target.selection.clone())
-}
-
-fn tier<'a>(target: &'a Target, instances: &Instances) -> Tier<'a> {
-    let wanted = instances.usable.iter().filter(|it| it.is_passing || !target.only_passing);
-    Tier { label: &target.label, instances: wanted.map(|it| (it.address, it.weight)).collect() }
 }

@@ -6,11 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-/// The usable instances of one target, each with its weight.
+use tribune_api::balance::Zones;
+
+use crate::instances::{Instance, Instances};
+use crate::route::Target;
+
+/// Instances of one target that get calls at the same time. Invariant: there is at least one.
 #[derive(Debug)]
 pub(crate) struct Tier<'a> {
-    pub(crate) label: &'a str,
-    pub(crate) instances: Vec<(SocketAddr, u16)>,
+    label: &'a str,
+    /// Each with a factor for its weight.
+    instances: Vec<(&'a Instance, f64)>,
+    /// Whether the factors follow the zones.
+    is_by_zone: bool,
 }
 
 /// Endpoints that get equal shares of the calls.
@@ -20,6 +28,33 @@ pub(crate) struct Locality {
     pub(crate) name: String,
     pub(crate) priority: u32,
     pub(crate) endpoints: Vec<(SocketAddr, u32)>,
+}
+
+/// The usable instances of a target. With a `caller`, those in zones that should get none of its calls form a second tier.
+/// gRPC turns to that only when it reaches no instance of the first, so the weights have to bring about any spill-over.
+pub(crate) fn tiers<'a>(
+    target: &'a Target,
+    instances: &'a Instances,
+    caller: Option<&tribune_state::Locality>,
+) -> Vec<Tier<'a>> {
+    let usable = || instances.usable.iter().filter(|it| it.is_passing || !target.only_passing);
+    let shares = caller.and_then(|caller| {
+        let mut zones = Zones::new(caller);
+        instances.localities.iter().for_each(|it| zones.add(it, 0.0));
+        usable().for_each(|it| zones.add(&it.locality, it.weight.into()));
+        zones.shares()
+    });
+    let (mut near, mut far) = (Vec::new(), Vec::new());
+    for instance in usable() {
+        let factor = shares.as_ref().map_or(1.0, |it| it.per_weight(&instance.locality));
+        if factor == 0.0 {
+            far.push((instance, 1.0));
+        } else {
+            near.push((instance, factor));
+        }
+    }
+    let tier = |instances| Tier { label: &target.label, instances, is_by_zone: shares.is_some() };
+    [near, far].into_iter().filter(|it| !it.is_empty()).map(tier).collect()
 }
 
 /// Each split comes with its share, and with its tiers in the order of failover. A priority has one tier of each split.
@@ -49,18 +84,22 @@ fn weigh(
     let shares: f64 = tiers.iter().map(|it| it.0).sum();
     let mut all = BTreeMap::<_, (String, f64)>::new();
     for (share, tier) in tiers {
-        let instances = || tier.instances.iter().filter(|it| !taken.contains(&it.0));
-        let sum: f64 = instances().map(|it| f64::from(it.1)).sum();
-        let factor = if tiers.len() == 1 { 1.0 } else { share / shares * SPLIT_TOTAL / sum };
-        for (address, own) in instances() {
+        let instances = || tier.instances.iter().filter(|it| !taken.contains(&it.0.address));
+        let sum: f64 = instances().map(|(it, factor)| f64::from(it.weight) * factor).sum();
+        let is_scaled = 1 < tiers.len() || tier.is_by_zone;
+        let scale = if is_scaled { share / shares * SPLIT_TOTAL / sum } else { 1.0 };
+        for (Instance { address, weight: own, locality, .. }, factor) in instances() {
             let (name, weight) = all.entry(*address).or_default();
             let separator = if name.is_empty() { "" } else { " + " };
             _ = write!(name, "{separator}{} weight {own}", tier.label);
-            *weight += f64::from(*own) * factor;
+            if tier.is_by_zone {
+                _ = write!(name, " in {}/{}", locality.region, locality.zone);
+            }
+            *weight += f64::from(*own) * factor * scale;
         }
     }
     all
 }
 
-/// What the weights of a priority with splits add up to. A split of 0.01 % can still have 1,000 instances.
+/// What the weights of a priority with splits or zones add up to. A split of 0.01 % can still have 1,000 instances.
 const SPLIT_TOTAL: f64 = 1e7;

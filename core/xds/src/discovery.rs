@@ -16,15 +16,15 @@ use crate::name;
 use crate::request::Request;
 use crate::resource::Kind;
 use crate::session::Session;
-use crate::source::{Query, QueryId, Reading};
+use crate::source::{AudienceKey, Query, QueryId, Reading};
 use crate::status;
 
 /// The streams of an agent, and the queries for them. After each call, drain [`poll_output`](Self::poll_output).
 #[derive(Debug)]
 pub struct Discovery {
     sessions: BTreeMap<StreamId, Session>,
-    /// By their tokens, each with its [`Audience::memory_len`].
-    audiences: BTreeMap<Option<Digest>, (Audience, usize)>,
+    /// Each with its [`Audience::memory_len`].
+    audiences: BTreeMap<AudienceKey, (Audience, usize)>,
     /// Invariant: the sum of these lengths.
     shared_len: usize,
     /// The token of the clients that have none.
@@ -96,10 +96,10 @@ impl Discovery {
     pub fn configure(&mut self, agent: &Context) {
         self.cx.has_acl = agent.acl.is_on();
         let token = agent.acl.token(&[AgentToken::Default]).map(|it| it.digest);
-        if std::mem::replace(&mut self.default_token, token) != token
-            && let Some((audience, _)) = self.audiences.get_mut(&None)
-        {
-            audience.restart(&mut self.cx);
+        if std::mem::replace(&mut self.default_token, token) != token {
+            for (_, (audience, _)) in self.audiences.iter_mut().filter(|it| it.0.token.is_none()) {
+                audience.restart(&mut self.cx);
+            }
         }
     }
 
@@ -114,24 +114,27 @@ impl Discovery {
     ) {
         let session = self.sessions.entry(stream).or_insert_with(|| {
             let token = header.or(request.token.as_ref());
-            let key = token.map(Secret::digest);
-            let new = || (Audience::new(&mut self.cx, token.cloned(), client), 0);
-            let (audience, _) = self.audiences.entry(key).or_insert_with(new);
+            let key = AudienceKey {
+                token: token.map(Secret::digest),
+                locality: request.locality.clone(),
+            };
+            let new = || (Audience::new(&mut self.cx, key.clone(), token.cloned(), client), 0);
+            let (audience, _) = self.audiences.entry(key.clone()).or_insert_with(new);
             (audience.client, audience.stream_count) = (client, audience.stream_count + 1);
             Session::new(stream, key, client, &request)
         });
-        let token = session.token;
-        if let Some((audience, _)) = self.audiences.get_mut(&token) {
+        let key = session.audience.clone();
+        if let Some((audience, _)) = self.audiences.get_mut(&key) {
             session.on_request(&mut self.cx, audience, now, request);
         }
-        self.finish(token);
+        self.finish(&key);
     }
 
     /// The next message for a stream. Call this only when the earlier ones have left, so that a slow client gets
     /// only the newest state.
     pub fn poll_update(&mut self, stream: StreamId) -> Option<Bytes> {
         let session = self.sessions.get_mut(&stream)?;
-        session.poll_update(&self.audiences.get(&session.token)?.0)
+        session.poll_update(&self.audiences.get(&session.audience)?.0)
     }
 
     /// When to call [`on_timeout`](Self::on_timeout) for a stream. Only its requests set this time.
@@ -148,36 +151,36 @@ impl Discovery {
     /// program can start again while the servers are down.
     pub fn close(&mut self, now: Instant, stream: StreamId) {
         let Some(session) = self.sessions.remove(&stream) else { return };
-        let token = session.token;
-        let Some((audience, _)) = self.audiences.get_mut(&token) else { return };
+        let key = session.audience.clone();
+        let Some((audience, _)) = self.audiences.get_mut(&key) else { return };
         session.close(&mut self.cx, audience);
         (audience.stream_count, audience.idle_since) = (audience.stream_count - 1, now);
         let is_idle = audience.stream_count == 0;
-        self.finish(token);
+        self.finish(&key);
         if is_idle {
             let idle = self.audiences.iter().filter(|it| it.1.0.stream_count == 0);
             if IDLE_COUNT_MAX < idle.clone().count()
                 && let Some((oldest, _)) = idle.min_by_key(|it| it.1.0.idle_since)
             {
-                self.remove(*oldest);
+                self.remove(&oldest.clone());
             }
         }
     }
 
     /// A query has ended.
     pub fn on_reading(&mut self, now: Instant, reading: Reading) {
-        let (token, is_answered) = (reading.token, reading.result.is_ok());
-        let Some((audience, _)) = self.audiences.get_mut(&token) else { return };
+        let (key, is_answered) = (reading.audience.clone(), reading.result.is_ok());
+        let Some((audience, _)) = self.audiences.get_mut(&key) else { return };
         if audience.stream_count == 0 && is_answered && audience.idle_since + IDLE_MAX <= now {
-            return self.remove(token);
+            return self.remove(&key);
         }
         audience.on_reading(&mut self.cx, reading);
-        self.finish(token);
+        self.finish(&key);
     }
 
-    /// Ends a step that has concerned the audience with this token.
-    fn finish(&mut self, token: Option<Digest>) {
-        let Some((audience, len)) = self.audiences.get_mut(&token) else { return };
+    /// Ends a step that has concerned the audience with this key.
+    fn finish(&mut self, key: &AudienceKey) {
+        let Some((audience, len)) = self.audiences.get_mut(key) else { return };
         for (kind, name) in self.cx.changed.drain(..) {
             for stream in audience.get(&name).iter().flat_map(|it| &it.streams) {
                 self.sessions.get_mut(stream).into_iter().for_each(|it| it.on_change(kind, &name));
@@ -187,12 +190,12 @@ impl Discovery {
         let before = std::mem::replace(len, audience.memory_len());
         self.shared_len = self.shared_len - before + *len;
         if audience.stream_count == 0 && audience.policy().is_none() {
-            self.remove(token);
+            self.remove(key);
         }
     }
 
-    fn remove(&mut self, token: Option<Digest>) {
-        if let Some((audience, len)) = self.audiences.remove(&token) {
+    fn remove(&mut self, key: &AudienceKey) {
+        if let Some((audience, len)) = self.audiences.remove(key) {
             self.shared_len -= len;
             audience.close(&mut self.cx);
         }
@@ -215,7 +218,7 @@ impl Discovery {
 
     /// The streams, in the order of their numbers.
     pub fn clients(&self) -> Vec<status::Client> {
-        let status = |it: &Session| Some(it.status(&self.cx, &self.audiences.get(&it.token)?.0));
+        let status = |it: &Session| Some(it.status(&self.cx, &self.audiences.get(&it.audience)?.0));
         self.sessions.values().filter_map(status).collect()
     }
 

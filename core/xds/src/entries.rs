@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
+use tribune_api::config;
 use tribune_api::http::{Method, Request};
 use tribune_api::plan::{self, Caller, Context, Plan};
 use tribune_base::json::items;
@@ -32,6 +33,8 @@ pub(crate) struct Entry {
     pub(crate) invalid_subsets: BTreeSet<String>,
     /// Those of a router's routes.
     pub(crate) call_policies: Vec<CallPolicy>,
+    /// Whether a resolver keeps calls in their zone.
+    pub(crate) prefers_zone: bool,
 }
 
 impl Entries {
@@ -72,7 +75,9 @@ impl Entry {
         problems.extend(check_timeouts(&fields, &call_policies));
         let name = text(&fields, "Name");
         let problems = problems.iter().map(|it| shortened(&format!("{kind}/{name}: {it}")));
-        Self { problems: problems.collect(), invalid_subsets, call_policies, fields }
+        let prefers_zone =
+            config::policy(&fields).is_ok_and(|it| it.is_some_and(|it| it.prefers_zone));
+        Self { problems: problems.collect(), invalid_subsets, call_policies, prefers_zone, fields }
     }
 }
 

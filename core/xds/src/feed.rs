@@ -54,6 +54,7 @@ impl Feed {
                 if let (Rows::Instances(all), Rows::Instances(more)) =
                     (&mut answer.rows, passing.rows)
                 {
+                    all.are_all_kept = answer.keeps_failed && all.usable.is_empty();
                     all.add(more);
                 }
                 answer
@@ -115,11 +116,11 @@ impl Feed {
     }
 }
 
-/// In two cases, clients get instances although they are critical: after a mass failure, and if gossip alone has
-/// failed them all. Only `?passing` tells which, but it omits the instances with a warning.
+/// Clients get instances although they do not pass: after a mass failure, while their service fails open, and if gossip alone
+/// has failed them all. Only `?passing` tells which, but it omits the other instances with a warning.
 fn lacks_instances(answer: &Answer) -> bool {
     let Rows::Instances(Instances { usable, critical, .. }) = &answer.rows else { return false };
-    !critical.is_empty() && (answer.keeps_failed || !answer.has_leader && usable.is_empty())
+    answer.keeps_failed || !critical.is_empty() && !answer.has_leader && usable.is_empty()
 }
 
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(5) };

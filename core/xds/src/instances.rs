@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use serde::Deserialize;
 use tribune_base::json::null_is_empty;
+use tribune_state::Locality;
 
 use crate::request::shortened;
 
@@ -19,15 +21,20 @@ pub(crate) struct Instances {
     pub(crate) problems: Vec<String>,
     /// The critical ones, with the weight that they would have otherwise.
     pub(crate) critical: Vec<Instance>,
+    /// Those of all instances, also of the critical ones.
+    pub(crate) localities: BTreeSet<Arc<Locality>>,
+    /// Whether all usable instances are critical ones that the servers keep. Any other target is better.
+    pub(crate) are_all_kept: bool,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Instance {
     pub(crate) address: SocketAddr,
     /// Not zero.
     pub(crate) weight: u16,
     /// `false`: a check has a warning.
     pub(crate) is_passing: bool,
+    pub(crate) locality: Arc<Locality>,
 }
 
 #[derive(Deserialize)]
@@ -61,6 +68,14 @@ struct Service<'a> {
     weights: Weights,
     #[serde(default, deserialize_with = "null_is_empty")]
     tagged_addresses: BTreeMap<String, Tagged>,
+    locality: Option<Place>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Place {
+    region: String,
+    zone: String,
 }
 
 #[derive(Deserialize)]
@@ -95,13 +110,14 @@ impl Instances {
     /// `is_filtered`: the token may not see all rows.
     pub(crate) fn parse(body: &[u8], is_filtered: bool) -> serde_json::Result<Self> {
         let (mut this, mut omitted) = (Self::default(), 0);
-        for row in serde_json::from_slice::<Vec<Row<'_>>>(body)? {
+        for mut row in serde_json::from_slice::<Vec<Row<'_>>>(body)? {
             let status = row.checks.iter().map(|it| it.status).max().unwrap_or(Status::Passing);
             let Weights { passing, warning } = row.service.weights;
             let weight = if status == Status::Warning { warning } else { passing };
             let weight = u16::try_from(weight.max(0)).unwrap_or(u16::MAX);
-            let instance =
-                |address| Instance { address, weight, is_passing: status != Status::Warning };
+            let locality = this.shared_locality(row.service.locality.take().unwrap_or_default());
+            let is_passing = status != Status::Warning;
+            let instance = |address| Instance { address, weight, is_passing, locality };
             match (row.address(), status) {
                 _ if weight == 0 => {}
                 (Ok(address), Status::Critical) => this.critical.push(instance(address)),
@@ -126,8 +142,19 @@ impl Instances {
 
     /// Adds all instances of an answer with `?passing`.
     pub(crate) fn add(&mut self, passing: Self) {
-        self.usable.extend(passing.usable.into_iter().chain(passing.critical));
+        let all = passing.usable.into_iter().chain(passing.critical);
+        self.usable.extend(all.map(|it| Instance { is_passing: true, ..it }));
         self.merge_duplicates();
+    }
+
+    fn shared_locality(&mut self, Place { region, zone }: Place) -> Arc<Locality> {
+        let locality = Locality { region, zone };
+        if let Some(known) = self.localities.get(&locality) {
+            return Arc::clone(known);
+        }
+        let locality = Arc::new(locality);
+        self.localities.insert(Arc::clone(&locality));
+        locality
     }
 
     /// Two registrations of one address are one process. The better one counts.

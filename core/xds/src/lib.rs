@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A client dials a *name*, such as `web`. Its cluster never changes, and its listener has the timeouts and retries. Its
-//! endpoints carry all the rest: weights and splits are the weights of localities, and failover is their priorities. So Envoy, which asks only for
+//! endpoints carry all the rest: weights, splits and the shares of zones are the weights of localities, and failover is their priorities. So Envoy, which asks only for
 //! endpoints, gets the same policy as gRPC.
 //!
 //! The machine reads instances and configuration entries with ordinary blocking queries. Views, permissions and limits

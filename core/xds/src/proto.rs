@@ -25,6 +25,8 @@ pub(crate) struct Node {
     pub(crate) id: String,
     #[prost(message, optional, tag = 3)]
     pub(crate) metadata: Option<Struct>,
+    #[prost(message, optional, tag = 4)]
+    pub(crate) locality: Option<Locality>,
     #[prost(string, tag = 6)]
     pub(crate) user_agent_name: String,
     #[prost(string, tag = 7)]
@@ -226,6 +228,8 @@ pub(crate) struct LocalityLbEndpoints {
 
 #[derive(Message)]
 pub(crate) struct Locality {
+    #[prost(string, tag = 1)]
+    pub(crate) region: String,
     #[prost(string, tag = 2)]
     pub(crate) zone: String,
 }

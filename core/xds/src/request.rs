@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use prost::Message as _;
 use tribune_base::secret::Secret;
+use tribune_state::Locality;
 
 use crate::proto::{DiscoveryRequest, HEAD_LEN};
 
@@ -27,6 +28,8 @@ pub struct Request {
     pub(crate) id: String,
     pub(crate) program: String,
     pub(crate) token: Option<Secret>,
+    /// Where the client says that it is.
+    pub(crate) locality: Option<Locality>,
 }
 
 /// Why the agent ends a stream.
@@ -122,6 +125,9 @@ impl Request {
             id: shortened(&node.id),
             program: shortened(&[node.user_agent_name, node.user_agent_version].join(" ")),
             token: token.map(|it| Secret(it.string_value)).filter(|it| !it.0.is_empty()),
+            locality: node
+                .locality
+                .and_then(|it| Locality::new(&shortened(&it.region), &shortened(&it.zone))),
         })
     }
 }

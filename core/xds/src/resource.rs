@@ -103,7 +103,7 @@ pub(crate) fn endpoints(name: &str, localities: Vec<Locality>) -> Bytes {
             }
         });
         proto::LocalityLbEndpoints {
-            locality: proto::Locality { zone: name },
+            locality: proto::Locality { region: String::new(), zone: name },
             lb_endpoints: endpoints.collect(),
             load_balancing_weight: weight,
             priority,

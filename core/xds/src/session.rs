@@ -6,20 +6,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_base::bug;
-use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
 use crate::discovery::{Cx, Output, StreamId};
 use crate::request::{Request, place_of};
 use crate::resource::{self, Kind};
+use crate::source::AudienceKey;
 use crate::status::{self, State};
 
 #[derive(Debug)]
 pub(crate) struct Session {
     stream: StreamId,
-    /// The key of its audience.
-    pub(crate) token: Option<Digest>,
+    pub(crate) audience: AudienceKey,
     address: SocketAddr,
     id: String,
     program: String,
@@ -61,13 +60,13 @@ enum Progress {
 impl Session {
     pub(crate) fn new(
         stream: StreamId,
-        token: Option<Digest>,
+        audience: AudienceKey,
         address: SocketAddr,
         first: &Request,
     ) -> Self {
         Self {
             stream,
-            token,
+            audience,
             address,
             id: first.id.clone(),
             program: first.program.clone(),

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_api::acl::DownPolicy;
 use tribune_api::error::Error;
-use tribune_api::http::{FILTERED, Method, Request, Response};
+use tribune_api::http::{FILTERED, MASS_FAILURE, Method, Request, Response, keeps_failed};
 use tribune_api::plan::Context;
 use tribune_base::id::Index;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
+use tribune_state::Locality;
 
 use crate::entries::Entries;
 use crate::instances::Instances;
@@ -34,6 +35,14 @@ pub(crate) struct Selection {
     pub(crate) datacenter: String,
 }
 
+/// What the streams have in common that share their queries and their endpoints.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct AudienceKey {
+    pub(crate) token: Option<Digest>,
+    /// `None`: that of the agent.
+    pub(crate) locality: Option<Locality>,
+}
+
 /// The number of a query. A machine does not use a number twice.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct QueryId(pub(crate) u64);
@@ -48,6 +57,7 @@ pub struct Query {
     /// A client that needs the answer, for limits and the audit log.
     pub client: SocketAddr,
     pub(crate) token: Option<Secret>,
+    pub(crate) audience: AudienceKey,
     pub(crate) source: Source,
     pub(crate) path: String,
     pub(crate) parameters: String,
@@ -57,7 +67,7 @@ pub struct Query {
 #[derive(Debug)]
 pub struct Reading {
     pub(crate) id: QueryId,
-    pub(crate) token: Option<Digest>,
+    pub(crate) audience: AudienceKey,
     pub(crate) source: Source,
     pub(crate) result: Result<Answer, Failure>,
 }
@@ -66,7 +76,7 @@ pub struct Reading {
 pub(crate) struct Answer {
     pub(crate) index: Index,
     pub(crate) has_leader: bool,
-    /// Whether the servers still offer instances that are critical, because most have failed together.
+    /// Whether the servers still offer instances that do not pass.
     pub(crate) keeps_failed: bool,
     pub(crate) body_len: usize,
     pub(crate) rows: Rows,
@@ -143,14 +153,16 @@ impl Query {
             Some(meta) => self.rows(response).map(|rows| Answer {
                 index: meta.index,
                 has_leader: meta.known_leader,
-                keeps_failed: response.headers.contains(&("X-Mass-Failure", "keep".to_owned())),
+                keeps_failed: response
+                    .headers
+                    .iter()
+                    .any(|it| it.0 == MASS_FAILURE && keeps_failed(&it.1)),
                 body_len: response.body.len(),
                 rows,
             }),
             None => Err(self.failure(response, agent)),
         };
-        let token = self.token.as_ref().map(Secret::digest);
-        Reading { id: self.id, token, source: self.source, result }
+        Reading { id: self.id, audience: self.audience, source: self.source, result }
     }
 
     fn rows(&self, response: &Response) -> Result<Rows, Failure> {

@@ -34,13 +34,15 @@ impl World {
         Self { machine, context, now: Instant::START, responses, queries, warnings }
     }
 
-    /// Instances in the form `PORT`, `PORT*WEIGHT`, or either with `:STATUS`.
+    /// Instances in the form `PORT[*WEIGHT][:STATUS][@ZONE]`.
     fn set(&mut self, key: &str, instances: &str) {
         let row = |text: &str| {
+            let (text, zone) = text.split_once('@').unwrap_or((text, ""));
             let (text, status) = text.split_once(':').unwrap_or((text, "passing"));
             let (port, weight) = text.split_once('*').unwrap_or((text, "1"));
             let weights = json!({ "Passing": weight.parse::<i64>().unwrap(), "Warning": 1 });
-            let service = json!({ "ID": text, "Address": "", "Port": port.parse::<i64>().unwrap(), "Weights": weights });
+            let service = json!({ "ID": text, "Address": "", "Port": port.parse::<i64>().unwrap(), "Weights": weights,
+                "Locality": { "Zone": zone } });
             json!({ "Node": { "Node": "n1", "Address": "10.0.0.1" }, "Service": service, "Checks": [{ "Status": status }] })
         };
         self.respond(key, list(&instances.split_whitespace().map(row).collect()));
@@ -471,6 +473,37 @@ fn critical_instances_stay_where_the_api_keeps_them() {
     response.meta.as_mut().unwrap().known_leader = false;
     world.respond("web", response);
     world.expect("1=100");
+}
+
+#[test]
+fn the_own_zone_comes_first_and_gives_up_calls_as_it_loses_instances() {
+    let mut world = World::new();
+    let zone = Config { locality: tribune_state::Locality::new("", "a"), ..Config::new("dc1") };
+    world.machine = Discovery::new(zone);
+    world.set("web", "1@a 2@a 3@b 4@b");
+    world.ask(&["web"], "");
+    world.expect("1=25 2=25 3=25 4=25");
+    let resolver = json!([{ "Name": "web", "PrioritizeByLocality": { "Mode": "failover" } }]);
+    world.set_entries(&resolver, &json!([]));
+    world.expect("1=50 2=50 | 3=50 4=50");
+    world.set("web", "1@a 2:critical@a 3*2@b 4*2@b");
+    world.expect("1=56 3=22 4=22");
+    world.set("web", "1:critical@a 2:critical@a 3@b 4@b");
+    world.expect("3=50 4=50");
+    assert_eq!(world.warnings, [""; 0]);
+}
+
+#[test]
+fn a_healthy_failover_target_comes_before_the_instances_of_a_service_that_fails_open() {
+    let mut world = World::following("1");
+    world.set("spare", "2");
+    world.set("web&passing", "1:critical");
+    world.set("web", "1:critical");
+    let response = world.responses["web"].clone().with_header("X-Mass-Failure", "fail-open".into());
+    world.respond("web", response);
+    let resolver = json!([{ "Name": "web", "Failover": { "*": { "Service": "spare" } } }]);
+    world.set_entries(&resolver, &json!([]));
+    world.expect("2=100 | 1=100");
 }
 
 #[test]

@@ -107,6 +107,8 @@ pub struct Reply {
     pub has_access_control: bool,
     /// Whether access control is on, and denies what no rule permits.
     pub denies_by_default: bool,
+    /// Whether `?passing` would return instances of this service that do not pass.
+    pub keeps_failed: bool,
     pub body: Bytes,
 }
 
@@ -308,6 +310,7 @@ impl Reply {
         let is_filtered = has("X-Consul-Results-Filtered-By-ACLs", "true");
         let denies_by_default = has("X-Consul-Default-ACL-Policy", "deny");
         let has_access_control = denies_by_default || has("X-Consul-Default-ACL-Policy", "allow");
+        let keeps_failed = has("X-Mass-Failure", "keep") || has("X-Mass-Failure", "fail-open");
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
         Ok(Self {
             status,
@@ -316,6 +319,7 @@ impl Reply {
             is_filtered,
             has_access_control,
             denies_by_default,
+            keeps_failed,
             body: body.to_bytes(),
         })
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use gotmpl::Value;
 use tribune_api::delivery;
 
+use crate::kept::Kept;
 use crate::source::{Place, Source, What};
 use crate::template::rows;
 
@@ -40,11 +41,23 @@ pub(crate) struct Answer {
     /// Whether access rules may have emptied a list in it: the services of a node, the keys directly under a prefix, or
     /// the instances with a tag or a status.
     pub(crate) hides_list: bool,
+    /// The instances in it that count as passing, although they may have another status.
+    pub(crate) kept: Arc<Kept>,
 }
 
 impl Answer {
     pub(crate) fn new(what: &What, text: &str) -> Result<Self, String> {
-        Ok(Self { value: rows::decode(what, text)?, text: text.into(), hides_list: false })
+        let kept = if let What::Health { .. } = what { Kept::of(text) } else { Kept::default() };
+        let value = rows::decode(what, text)?;
+        Ok(Self { value, text: text.into(), hides_list: false, kept: kept.into() })
+    }
+
+    /// Whether this answer for a service can change although no instance does, because the servers begin or cease to keep
+    /// failed instances.
+    pub(crate) fn depends_on_keeping(&self) -> bool {
+        let instances = rows::items(&self.value);
+        let passes = |it: &Value| rows::text(it, "Status") == "passing";
+        !self.kept.is_empty() || !instances.is_empty() && !instances.iter().any(passes)
     }
 
     /// The names and the last changes of the keys in the answer for a key or a prefix.

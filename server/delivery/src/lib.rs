@@ -33,6 +33,7 @@ mod feed;
 pub mod fuzz;
 mod install;
 mod instances;
+mod kept;
 mod log;
 mod naming;
 mod owed;

@@ -38,6 +38,12 @@ pub(crate) struct Bootstrap {
     /// Names the client in the status. [default: the name of this host]
     #[arg(long, value_name = "string")]
     id: Option<String>,
+    /// The zone of the client. [default: that of the agent]
+    #[arg(long, value_name = "string")]
+    zone: Option<String>,
+    /// The region of that zone.
+    #[arg(long, value_name = "string")]
+    region: Option<String>,
     /// Where the client reaches the agent: `host:port`, `https://host:port` or `unix:///path`. [default: the address
     /// that the agent reports]
     #[arg(long, value_name = "address")]
@@ -120,8 +126,13 @@ impl Bootstrap {
         let token = client.api.headers.iter().find(|it| it.0 == "X-Consul-Token");
         let bootstrap =
             bootstrap::Bootstrap { address, id: &id, token: token.map(|it| it.1.as_str()), tls };
-        let config =
+        let mut config =
             if self.envoy { self.for_envoy(&bootstrap, terminal)? } else { bootstrap.for_grpc() };
+        for (field, name) in [("region", &self.region), ("zone", &self.zone)] {
+            if let Some(name) = name {
+                config["node"]["locality"][field] = name.as_str().into();
+            }
+        }
         terminal.line(config.to_string());
         Ok(())
     }

@@ -143,6 +143,7 @@ fn a_selection_contains_the_metadata_and_the_near_node() {
         node_meta: vec![("a".into(), "b:c".into()), ("bare".into(), String::new())],
         near: Some("n1".into()),
         filter: None,
+        preferred_zone: None,
     };
     let query = "node-meta=a:b:c&node-meta=bare&near=_agent";
     assert_eq!(with(query, &context(), |it| it.selection(Rows::Nodes)), Ok(want));

@@ -189,17 +189,7 @@ fn below(
         Lookup::Apex | Lookup::Inner => true,
         Lookup::Location { .. } if !matches!(question.kind, RecordKind::Srv) => false,
         Lookup::Service { name: service, tag } | Lookup::Location { name: service, tag } => {
-            let drawn = zone.snapshot.draw_statuses(service, rng.draw());
-            let candidates = &mut lookup::usable(drawn, zone.snapshot, zone.config, tag);
-            of_candidates(
-                zone,
-                question,
-                name,
-                candidates,
-                zone.config.service_ttl.of(service),
-                rng,
-                answer,
-            )
+            of_service(zone, question, name, (service, tag), rng, answer)
         }
         Lookup::Mesh(service, route) => {
             let mut candidates =
@@ -220,7 +210,37 @@ fn below(
     }
 }
 
-/// Adds the records of a service's instances. Returns whether there is an instance.
+/// Adds the records of a service, only those with a tag if there is one. Returns whether there is an instance.
+fn of_service<'a>(
+    zone: &Zone<'a>,
+    question: &Question<'_>,
+    name: &str,
+    wanted @ (service, tag): (&str, Option<&'a str>),
+    rng: &mut Rng,
+    answer: &mut Answer,
+) -> bool {
+    let Zone { snapshot, config, .. } = *zone;
+    let (ttl, kind) = (config.service_ttl.of(service), question.kind);
+    if let Some(caller) = &config.locality
+        && snapshot.lookup_policy(service).prefers_zone
+    {
+        let near = &mut lookup::draw_weighted(zone, wanted, kind, Some(caller), rng.draw());
+        of_candidates(zone, question, name, near, ttl, rng, answer);
+        // The zone may have only instances of another address family, or only such that the token may not see.
+        if !answer.answers.is_empty() {
+            return true;
+        }
+    }
+    let candidates: &mut dyn Iterator<Item = _> =
+        if kind == RecordKind::Srv || snapshot.has_equal_weights(service) {
+            &mut lookup::usable(snapshot.draw_statuses(service, rng.draw()), snapshot, config, tag)
+        } else {
+            &mut lookup::draw_weighted(zone, wanted, kind, None, rng.draw())
+        };
+    of_candidates(zone, question, name, candidates, ttl, rng, answer)
+}
+
+/// Adds the records of these instances. Returns whether there is one.
 fn of_candidates(
     zone: &Zone<'_>,
     question: &Question<'_>,
@@ -283,7 +303,8 @@ fn of_query(
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }
-    let instances = execution.draw(found, zone.snapshot, zone.coordinates);
+    let instances =
+        execution.draw(found, zone.snapshot, zone.coordinates, question.kind != RecordKind::Srv);
     let candidates = &mut instances.map(|it| Candidate::of(&it));
     let ttl = query_ttl(zone, &found.service.service, &found.dns_ttl);
     of_candidates(zone, question, name, candidates, ttl, rng, answer)

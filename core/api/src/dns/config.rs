@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use minicbor::{Decode, Encode};
 use tribune_base::time::Duration;
+use tribune_state::Locality;
 
 /// The DNS settings of an agent. Times are in seconds.
 ///
@@ -59,6 +60,9 @@ pub struct Config {
     /// The datacenter of the agent that has forwarded a question first, if that has said so.
     #[n(16)]
     pub client_datacenter: Option<String>,
+    /// Where the agent and its clients are.
+    #[n(17)]
+    pub locality: Option<Locality>,
     /// How long clients may cache the records of a node.
     #[n(11)]
     pub node_ttl: u32,
@@ -135,6 +139,7 @@ impl Config {
             translate_wan_addrs: false,
             wan_addresses: false,
             client_datacenter: None,
+            locality: None,
             node_ttl: 0,
             service_ttl: ServiceTtl::default(),
             ptr_ttl: 0,
@@ -240,6 +245,7 @@ fn forwarded_settings_keep_their_values() {
         only_passing: true,
         disable_compression: true,
         enable_additional_node_meta_txt: false,
+        locality: Locality::new("eu", "eu-1a"),
         node_ttl: 5,
         ptr_ttl: 6,
         service_ttl: ServiceTtl::new([("*", 1), ("db*", 2), ("db-main", 3), ("", 4)]),

@@ -1,11 +1,15 @@
 //! The selection of instances for an answer.
 
+use std::iter;
+
 use serde_json::Value;
 use tribune_base::bug;
 use tribune_state::mesh::Route;
-use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
+use tribune_state::{HealthInstance, Instance, Locality, Node, Reader, Service, Status, aggregate};
 
-use super::Config;
+use super::zone::Zone;
+use super::{Config, RecordKind};
+use crate::balance::{self, Zones};
 use crate::v1::catalog::has_tag;
 use crate::v1::catalog::place;
 
@@ -52,10 +56,41 @@ pub(super) fn usable<'a>(
             Some(tag) if !has_tag(service, tag) => Some(named_port(service, tag)?),
             Some(_) | None => None,
         };
-        let is_kept = status == Status::Critical && snapshot.keeps_critical(it);
+        let is_kept = !is_usable(status, config) && snapshot.keeps(it, status);
         let status = if is_kept { Status::Passing } else { status };
         is_usable(status, config).then_some(Candidate { node, service, status, named_port })
     })
+}
+
+/// The instances of `service` that clients may use, in an order that follows their weights if the records have none.
+/// With a `caller`, the order also follows the shares of the zones, and zones without a share are left out.
+pub(super) fn draw_weighted<'a>(
+    zone: &Zone<'a>,
+    (service, tag): (&str, Option<&'a str>),
+    kind: RecordKind,
+    caller: Option<&Locality>,
+    seed: u64,
+) -> impl Iterator<Item = Candidate<'a>> + use<'a> {
+    let Zone { snapshot, config, .. } = *zone;
+    let mut zones = caller.map(Zones::new);
+    let mut classes = Vec::new();
+    for class in snapshot.classes(service) {
+        let sample = usable(iter::once(class.sample()), snapshot, config, tag).next();
+        let weight = sample.map(|it| f64::from(it.weight()));
+        if let Some(zones) = &mut zones {
+            zones.add(class.locality(), weight.unwrap_or(0.0) * class.size() as f64);
+        }
+        // The client of an SRV record applies its weight.
+        classes.extend(weight.map(|it| (class, if kind == RecordKind::Srv { 1.0 } else { it })));
+    }
+    if let Some(shares) = zones.and_then(Zones::shares) {
+        classes.retain_mut(|(class, weight)| {
+            let share = shares.per_weight(class.locality());
+            *weight *= share;
+            share != 0.0
+        });
+    }
+    usable(balance::in_weighted_order(classes, seed), snapshot, config, tag)
 }
 
 /// The port that the labels `[tag.]name.port` select, if the instance has that tag and a port of that name.
@@ -89,12 +124,9 @@ impl<'a> Candidate<'a> {
 
     /// The weight for load balancing.
     pub(super) fn weight(&self) -> u16 {
-        let weights = self.service.weights;
-        let weight = match self.status {
-            Status::Passing => weights.passing,
-            Status::Warning => weights.warning,
+        match self.status {
+            Status::Passing | Status::Warning => balance::weight(self.service, self.status),
             Status::Critical | Status::Maintenance => 0,
-        };
-        u16::try_from(weight.max(0)).unwrap_or(u16::MAX)
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The answers were recorded from the original. Comments mark those that differ.
 
+mod balance;
 mod query;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! `/v1/config/*`: configuration entries. Only splitters and resolvers have an effect, on the clients of xDS.
+//! `/v1/config/*`: configuration entries. Two fields set the [`LookupPolicy`] of a service. Routers, splitters and resolvers
+//! direct the clients of xDS. The rest has no effect.
 
 pub mod intentions;
 pub(crate) mod kind;
@@ -10,7 +11,9 @@ use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_local::definition::{DecodeError, Shape, UnknownFields};
 use tribune_state::Topic;
-use tribune_state::mesh::{self, Command, ConfigEntry, PROXY_DEFAULTS, SERVICE_INTENTIONS};
+use tribune_state::mesh::{
+    self, Command, ConfigEntry, LookupPolicy, PROXY_DEFAULTS, SERVICE_INTENTIONS,
+};
 
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -175,8 +178,25 @@ pub fn parse(value: &Value) -> Result<ConfigEntry, Error> {
         name: name(&entry)?,
         services: links(&entry).map(|it| name(it.1)).collect::<Result<_, _>>()?,
         json: entry.to_string(),
+        policy: policy(&entry)?,
         ..ConfigEntry::default()
     })
+}
+
+/// What an entry sets for the lookups of its service.
+///
+/// # Errors
+///
+/// The value of a field is unknown.
+pub fn policy(entry: &Value) -> Result<Option<LookupPolicy>, Error> {
+    match entry["PrioritizeByLocality"]["Mode"].as_str().unwrap_or_default() {
+        _ if entry["FailOpen"] == true => Ok(Some(LookupPolicy::FAIL_OPEN)),
+        "failover" => Ok(Some(LookupPolicy::PREFER_ZONE)),
+        "" | "none" => Ok(None),
+        mode => Err(Error::bad(format!(
+            "PrioritizeByLocality.Mode cannot be {mode:?}. Use failover or none"
+        ))),
+    }
 }
 
 fn complete_protocol(object: &mut Value, default: &str) {

@@ -5,9 +5,12 @@ use std::slice;
 use tribune_acl::{Caller, Visibility};
 use tribune_base::id::Index;
 use tribune_state::mesh::Route;
-use tribune_state::{Check, HealthInstance, Reader, Snapshot, Status, Topic, catalog};
+use tribune_state::{
+    Check, HealthInstance, Locality, Reader, Snapshot, Status, Topic, aggregate, catalog,
+};
 
 use crate::ask::{self, Ask};
+use crate::balance::{self, Zones};
 use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{
     Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
@@ -39,7 +42,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let state = ask.name("Missing check state")?;
         ask.list(Query::InState { state, selection: ask.selection(Rows::Checks)? })
     })
-    .with_by_remainder(|state| if state == "any" { CHECKS } else { IN_STATE }),
+    .with_properties_from(|state| if state == "any" { CHECKS } else { IN_STATE }),
 ];
 
 /// The properties of the endpoints above that name none.
@@ -211,9 +214,9 @@ pub(crate) fn check_fields(it: &Check, kind: &str, definition: &impl Render, jso
 
 fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
     let service = ask.name("Missing service name")?;
-    let (tags, selection) =
-        (ask.tags(), Selection { route, ..ask.selection(Rows::HealthInstances)? });
-    ask.list(Query::Service { service, tags, passing: passing(ask)?, selection })
+    let preferred_zone = ask.preferred_zone();
+    let selection = Selection { route, preferred_zone, ..ask.selection(Rows::HealthInstances)? };
+    ask.list(Query::Service { service, tags: ask.tags(), passing: passing(ask)?, selection })
 }
 
 /// Whether the client wants only instances whose checks all pass.
@@ -251,12 +254,51 @@ fn instances(
     } else {
         &mut cx.snapshot.routed(service, selection.route).into_iter()
     };
-    let wanted = all
-        .filter(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection, cx.steps));
+    let is_listed = |it: &HealthInstance<'_>| {
+        !passing
+            || it.checks.iter().all(|it| it.status == Status::Passing)
+            || cx.snapshot.is_kept(it)
+    };
+    let is_selected = |it: &HealthInstance<'_>| is_wanted(it, tags, false, selection, cx.steps);
+    let wanted: &mut dyn Iterator<Item = _> = match &selection.preferred_zone {
+        None => &mut all.filter(|it| is_listed(it) && is_selected(it)),
+        Some(caller) => {
+            &mut for_zone(caller, all.filter(is_selected).collect(), is_listed, cx).into_iter()
+        }
+    };
     let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
     selection
         .render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
         .map(|it| it.about(service, cx.snapshot))
+}
+
+/// The listed instances in the zones that should get calls of `caller`, those in its own zone first.
+fn for_zone<'a>(
+    caller: &Locality,
+    all: Vec<HealthInstance<'a>>,
+    is_listed: impl Fn(&HealthInstance<'_>) -> bool,
+    cx: &QueryContext<'_>,
+) -> Vec<HealthInstance<'a>> {
+    let localities: Vec<_> = all.iter().map(|it| it.service.locality()).collect();
+    let mut zones = Zones::new(caller);
+    for (instance, locality) in all.iter().zip(&localities) {
+        let status = aggregate(instance.checks.iter().copied());
+        let is_healthy = matches!(status, Status::Passing | Status::Warning);
+        let is_usable = is_listed(instance) && (is_healthy || cx.snapshot.is_kept(instance));
+        let weight = if is_usable { balance::weight(instance.service, status) } else { 0 };
+        zones.add(locality, weight.into());
+    }
+    let shares = zones.shares();
+    let (mut own, mut others) = (Vec::new(), Vec::new());
+    for (instance, locality) in all.into_iter().zip(&localities).filter(|it| is_listed(&it.0)) {
+        match &shares {
+            Some(shares) if shares.per_weight(locality) == 0.0 => {}
+            Some(shares) if shares.is_own(locality) => own.push(instance),
+            Some(_) | None => others.push(instance),
+        }
+    }
+    own.extend(others);
+    own
 }
 
 /// What a list of checks is ordered by.

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_counts_the_members_with_by_remainder_key() {
+    fn the_list_counts_the_members_with_properties_from_key() {
         let lan = pool(false, 2, &[("a", keys(&["x", "y"])), ("b", keys(&["y", "x"]))]);
         let wan = pool(true, 1, &[("a.dc1", keys(&["x"]))]);
         let response = call(KeyringOperation::List).answer(&[wan, lan]);

@@ -38,7 +38,7 @@ use crate::wire::http::Response;
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/query", |ask| ask.read(Query::All)),
     Post.at("/v1/query", create),
-    Get.at("/v1/query/", get).with_by_remainder(|rest| match split_verb(rest) {
+    Get.at("/v1/query/", get).with_properties_from(|rest| match split_verb(rest) {
         Some((_, "execute")) => Properties::cached(Listing::Execution),
         _ => Properties::DEFAULT,
     }),

@@ -396,8 +396,13 @@ pub const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";
 /// The number of an acquisition of a lock. Later acquisitions of the same key have greater ones.
 pub(crate) const FENCING_TOKEN: &str = "X-Fencing-Token";
 
-/// Most instances of the service have failed together. The value says whether the answer still has them.
-pub(crate) const MASS_FAILURE: &str = "X-Mass-Failure";
+/// Most instances of the service have failed together, or all of one that fails open.
+pub const MASS_FAILURE: &str = "X-Mass-Failure";
+
+/// Whether a value of that header says that `?passing` has instances that do not pass.
+pub fn keeps_failed(value: &str) -> bool {
+    matches!(value, "keep" | "fail-open")
+}
 
 /// Decodes the status, and refuses numbers that are not an HTTP status.
 fn decode_status<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<u16, DecodeError> {

@@ -92,6 +92,11 @@ fn mesh() {
 }
 
 #[test]
+fn lookup_policy() {
+    check("lookup_policy.txt");
+}
+
+#[test]
 fn metrics() {
     check("metrics.txt");
 }

@@ -97,6 +97,18 @@ fn annotations_describe_the_instances() {
 }
 
 #[test]
+fn an_instance_is_in_the_zone_of_its_endpoint() {
+    let mut setup = Setup::new(Selection::default());
+    setup.put(Services, service("web", &[]));
+    let mut pods = slice("web", "web-a", [(1, true), (2, false)]);
+    pods["endpoints"][0]["zone"] = json!("eu-1a");
+    assert_eq!(setup.put(EndpointSlices, pods), PODS);
+    let locality = |id: &str| &setup.catalog.rows[id].0["Locality"];
+    assert_eq!(locality("shop.web.10.0.0.1"), &json!({ "Zone": "eu-1a" }));
+    assert_eq!(locality("shop.web.10.0.0.2"), &Value::Null);
+}
+
+#[test]
 fn the_type_of_a_service_decides_the_addresses() {
     let (mut setup, mut web) = (Setup::new(Selection::default()), service("web", &[]));
     web["spec"]["type"] = json!("NodePort");

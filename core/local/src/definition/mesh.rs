@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tribune_base::time::Duration;
-use tribune_state::catalog::Mesh;
+use tribune_state::catalog::{Locality, Mesh};
 
 use super::decode::{self, DecodeError, Field, UnknownFields};
 use super::shape::Shape::{self, Always, Bool, Int, List, Object, Opaque, Text};
@@ -188,19 +188,30 @@ impl MeshDefinition {
 
     /// The settings as the catalog stores them for a service of this kind.
     pub fn row(&self, kind: &str) -> Option<Box<Mesh>> {
+        self.row_at(kind, None)
+    }
+
+    /// The same at an agent with this locality, which applies unless the service names its own.
+    pub(crate) fn row_at(&self, kind: &str, agent: Option<&Locality>) -> Option<Box<Mesh>> {
         let row = Mesh {
             destination: self.destination(kind).unwrap_or_default().to_owned(),
             native: self.connect.native,
-            locality: self.place(),
+            locality: self.place(agent),
             proxy: self.proxy.as_ref().map(ToString::to_string),
         };
         (row != Mesh::default()).then(|| row.into())
     }
 
     /// The value of [`Mesh::locality`].
-    fn place(&self) -> Option<String> {
+    fn place(&self, agent: Option<&Locality>) -> Option<String> {
         let mut place: Map<_, _> =
             self.locality.as_ref().and_then(|it| it.as_object()).cloned().unwrap_or_default();
+        if let Some(Locality { region, zone }) = agent
+            && place.values().all(|it| it == "")
+        {
+            place.insert("Region".to_owned(), region.as_str().into());
+            place.insert("Zone".to_owned(), zone.as_str().into());
+        }
         if !self.socket_path.is_empty() {
             place.insert("SocketPath".to_owned(), self.socket_path.as_str().into());
         }

@@ -339,7 +339,7 @@ impl LocalServices {
     }
 
     pub(super) fn put_service(&mut self, mut definition: ServiceDefinition, origin: Origin) {
-        let row = service_row(&definition);
+        let row = service_row(&definition, self.config.locality.as_ref());
         let id = row.id.clone();
         self.pending_tokens.remove(&Key::Service(id.clone()));
         definition.checks.clear();

@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 use tribune_base::backoff::Backoff;
 use tribune_client::ApiClient;
-use tribune_client::follow::ChangeStream;
+use tribune_client::follow::{BlockingQuery, ChangeStream};
 use tribune_client::retry::Retry;
 
 use crate::data::{Answer, Data, Outage, Part};
@@ -108,6 +108,7 @@ impl Feed {
             shared: Rc::clone(&shared),
             part: Part::default(),
             streams: BTreeMap::new(),
+            queries: BTreeMap::new(),
             has_met_leader: false,
             failures: 0,
             warned: BTreeSet::new(),
@@ -124,6 +125,8 @@ struct Follower {
     shared: Rc<Shared>,
     part: Part,
     streams: BTreeMap<Stream, Task>,
+    /// Blocking queries for the services whose answers [depend on keeping](Answer::depends_on_keeping).
+    queries: BTreeMap<What, Task>,
     has_met_leader: bool,
     /// The rounds in a row that have left something to try again.
     failures: u32,
@@ -190,6 +193,9 @@ impl Follower {
             self.reader.indexes.retain(|it, _| wanted.contains(it));
             self.part.refusals.retain(|it, _| wanted.contains(it));
         }
+        if !others.is_empty() || !self.queries.is_empty() {
+            self.adjust_queries();
+        }
         self.has_met_leader && self.part.outage.is_none() && self.part.refusals.is_empty()
     }
 
@@ -255,6 +261,39 @@ impl Follower {
             });
         }
     }
+
+    /// A stream reports only changes of rows, so it misses that a service begins or ceases to fail open.
+    fn adjust_queries(&mut self) {
+        let mut before = std::mem::take(&mut self.queries);
+        for (what, answer) in &self.part.answers {
+            if let What::Health { service, .. } = what
+                && self.options.follows
+                && self.queries.len() < QUERIES_MAX
+                && answer.depends_on_keeping()
+            {
+                let start = || {
+                    let (api, shared) = (self.reader.api.clone(), Rc::clone(&self.shared));
+                    Task(spawn_local(follow_index(api, service.clone(), shared)))
+                };
+                self.queries.insert(what.clone(), before.remove(what).unwrap_or_else(start));
+            }
+        }
+    }
+}
+
+/// Tells the plan of each new index of a service.
+async fn follow_index(api: ApiClient, service: String, shared: Rc<Shared>) {
+    // An unused tag keeps the answers short.
+    let path = format!("/v1/health/service/{service}");
+    let mut query = BlockingQuery::new(&api, &path, &[("stale", ""), ("tag", "-")]);
+    let mut last = None;
+    loop {
+        if let Ok(reply) = query.next().await
+            && std::mem::replace(&mut last, reply.index) != reply.index
+        {
+            shared.change(|it| it.on_service_changed(&service, reply.index));
+        }
+    }
 }
 
 /// Passes the events of a stream to the plan. Connects again when the stream ends or falls silent.
@@ -297,3 +336,6 @@ async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Bac
         }
     }
 }
+
+/// Further services are read again at each review.
+const QUERIES_MAX: usize = 16;

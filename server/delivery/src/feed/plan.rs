@@ -133,11 +133,16 @@ impl Plan {
     fn on_instance(&mut self, change: &Value) {
         let [old, new] = ["Old", "New"].map(|it| &change[it]["Service"]);
         self.outdate(|it| old != new && matches!(it, What::Services | What::Node(_)));
-        let (names, index) =
-            ([old, new].map(|it| it["Service"].as_str()), change["Index"].as_u64());
+        for name in [old, new].into_iter().filter_map(|it| it["Service"].as_str()) {
+            self.on_service_changed(name, change["Index"].as_u64());
+        }
+    }
+
+    /// The instances of a service have changed, at this index if that is known.
+    pub(super) fn on_service_changed(&mut self, name: &str, index: Option<u64>) {
         for what in &self.wanted {
             if let What::Health { service, .. } = what
-                && names.iter().flatten().any(|it| it.eq_ignore_ascii_case(service))
+                && service.eq_ignore_ascii_case(name)
             {
                 let known = self.outdated.entry(what.clone()).or_insert(index);
                 *known = known.zip(index).map(|(known, new)| known.max(new));

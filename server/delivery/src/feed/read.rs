@@ -15,6 +15,7 @@ use tribune_client::hidden::{Hidden, KnownKeys, Listed};
 use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
 
 use super::plan::{self, OPERATIONS_MAX};
+use crate::kept;
 use crate::source::What;
 use crate::template::rows::Row;
 use crate::template::value::from_bytes;
@@ -294,7 +295,13 @@ impl Reader {
         if hidden == Hidden::Yes && self.get(&path, &[("tag", "-")]).await?.ok()?.is_filtered {
             self.hiding.insert(what.clone());
         }
-        Ok(text)
+        if !reply.keeps_failed {
+            return Ok(text);
+        }
+        let mut query = vec![("passing", "")];
+        query.extend(self.max_stale.is_none().then_some(("leader", "")));
+        let passing: Vec<Value> = self.get(&path, &query).await?.json()?;
+        Ok(kept::marked(reply.json()?, &passing))
     }
 
     /// An agent that restarts removes its node, and then registers the node and each service again. That is an outage.

@@ -115,8 +115,13 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
         Source::parse(rest, |_| What::Health { service: unmask(service), near: unmask(near) })?;
     let tag = unmask(tag);
     let is_tag = |it: &Value| it.as_str().is_some_and(|it| it.eq_ignore_ascii_case(&tag));
+    let kept = run.data.answer(&source).map(|it| Arc::clone(&it.kept)).unwrap_or_default();
+    let has_status = |it: &Value| {
+        statuses.contains(&text(it, "Status"))
+            || statuses.contains(&"passing") && kept.contains(text(it, "Node"), text(it, "ID"))
+    };
     let is_wanted = |it: &&Value| {
-        (statuses.contains(&"any") || statuses.contains(&text(it, "Status")))
+        (statuses.contains(&"any") || has_status(it))
             && (tag.is_empty() || items(get(it, "Tags")).iter().any(is_tag))
     };
     let instances = list(items(&run.read_list(&source)).iter().filter(is_wanted).cloned());

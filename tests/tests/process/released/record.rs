@@ -124,7 +124,7 @@ impl Recorder<'_> {
         self.paths.extend(paths.split_whitespace().map(|it| it.replace('@', self.place)));
     }
 
-    /// The check of a session, which passes.
+    /// The check of a session, which passes, and a service that fails open.
     fn fourth_format(&mut self) {
         let node = r#"{"Node":"@-monitor","Address":"10.0.4.1",
             "Check":{"CheckID":"alive","Type":"session","Definition":{"SessionName":"@"}}}"#;
@@ -133,7 +133,14 @@ impl Recorder<'_> {
             "PUT /v1/session/create",
             r#"{"Name":"@","Node":"@-monitor","NodeChecks":["alive"]}"#,
         );
-        self.show("/v1/health/node/@-monitor");
+        let broken = r#"{"Node":"@-broken","Address":"10.0.4.2","Service":{"Service":"@-open"},
+            "Check":{"Name":"up","ServiceID":"@-open"}}"#;
+        self.send("PUT /v1/catalog/register", broken);
+        self.send(
+            "PUT /v1/config",
+            r#"{"Kind":"service-defaults","Name":"@-open","FailOpen":true}"#,
+        );
+        self.show("/v1/health/node/@-monitor /v1/health/service/@-open?passing");
     }
 
     /// The tables and commands of format 0.

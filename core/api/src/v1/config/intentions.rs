@@ -65,9 +65,9 @@ fn view(rows: Reader<'_>, mut intentions: Vec<&Intention>) -> Option<ConfigEntry
         kind: SERVICE_INTENTIONS.to_owned(),
         name,
         json,
-        services: Vec::new(),
         create,
         modify,
+        ..ConfigEntry::default()
     })
 }
 

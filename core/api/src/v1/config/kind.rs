@@ -61,6 +61,7 @@ const SERVICE_DEFAULTS: Shape = Object(&[
     ("LocalRequestTimeoutMs", Int),
     ("BalanceInboundConnections", Text),
     ("EnvoyExtensions", List(&EXTENSION)),
+    ("FailOpen", Bool),
     ("Meta", Map(&Text)),
 ]);
 
@@ -176,6 +177,7 @@ const RESOLVER: Shape = Object(&[
     ("ConnectTimeout", Duration),
     ("RequestTimeout", Duration),
     ("LoadBalancer", Opaque),
+    ("PrioritizeByLocality", Object(&[("Mode", Text)])),
     ("Meta", Map(&Text)),
 ]);
 

@@ -11,6 +11,7 @@ use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
 
 use super::{render, template};
 use crate::ask::distinct;
+use crate::balance;
 use crate::evaluate::{AGENT, Answer, QueryContext};
 use crate::limits::{Exceeded, Limit};
 use crate::plan::Consistency;
@@ -131,18 +132,25 @@ impl Execution {
         found
     }
 
-    /// Like [`instances`](Self::instances), for a caller that needs only the first few.
+    /// Like [`instances`](Self::instances), for a caller that needs only the first few. With `is_weighted`, a random
+    /// order follows their weights.
     pub(crate) fn draw<'a>(
         &self,
         query: &'a PreparedQuery,
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
+        is_weighted: bool,
     ) -> Box<dyn Iterator<Item = HealthInstance<'a>> + 'a> {
         let (rules, rows) = (&query.service, snapshot.for_query(query));
         if rules.connect || self.connect || self.limit != 0 || self.near(rules, rows).is_some() {
             return Box::new(self.instances(query, snapshot, coordinates).into_iter());
         }
-        let drawn = rows.draw_statuses(&rules.service, self.seed);
+        let drawn: Box<dyn Iterator<Item = _>> =
+            if is_weighted && !rows.has_equal_weights(&rules.service) {
+                Box::new(balance::by_weight(rows, &rules.service, self.seed))
+            } else {
+                Box::new(rows.draw_statuses(&rules.service, self.seed))
+            };
         Box::new(drawn.filter_map(move |it| rows.health_of(it.0)).filter(selects(rules, rows)))
     }
 
@@ -185,7 +193,7 @@ impl Execution {
 
 /// Tests whether a query selects an instance.
 fn selects(rules: &ServiceQuery, snapshot: Reader<'_>) -> impl Fn(&HealthInstance<'_>) -> bool {
-    // Healthy instances of another datacenter are better than those that a mass failure keeps.
+    // Healthy instances of another datacenter are better than those that are kept although they have failed.
     let fails_over = fails_over(rules);
     // Sets keep the work for an instance independent of the length of the rules.
     let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();

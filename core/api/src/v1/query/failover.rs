@@ -8,6 +8,7 @@
 //!
 //! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
 //! instances. Headers name both, because a server that has restarted does not know a datacenter that is down.
+//! If none has instances, the client gets the failed ones that its own datacenter [keeps](Reader::is_kept).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,12 +40,21 @@ pub struct Failover {
     /// The datacenter that has answered last.
     datacenter: Arc<str>,
     found: Vec<OwnedInstance>,
+    /// The failed instances that this datacenter keeps.
+    kept: Option<Box<Kept>>,
     /// The datacenters that have failed, or are unknown.
     unreachable: Vec<Arc<str>>,
     /// All other datacenters that are known.
     others: Vec<Arc<str>>,
     /// The limit on the response.
     limit: Limit,
+}
+
+/// The answer if no other datacenter has instances.
+#[derive(Clone, Debug)]
+struct Kept {
+    datacenter: Arc<str>,
+    instances: Vec<OwnedInstance>,
 }
 
 impl Failover {
@@ -77,7 +87,10 @@ impl Failover {
                 && coordinates.datacenters.iter().all(|it| *it.name != ***name)
         };
         let unknown = query.service.failover.datacenters.iter().flatten().filter(is_unknown);
+        let instances = kept_instances(execution, query, snapshot, coordinates);
+        let kept = Kept { datacenter: Arc::clone(&own.name), instances };
         Some(Self {
+            kept: (!kept.instances.is_empty()).then(|| kept.into()),
             execution: execution.clone(),
             query: query.clone(),
             pretty,
@@ -136,12 +149,15 @@ impl Failover {
 
     /// The response to the client. `meta` describes the freshness of this server's state.
     pub fn response(&self, meta: ReadMeta) -> Response {
-        let instances: Vec<_> = self.found.iter().map(OwnedInstance::borrow).collect();
-        let (content, body) = match self
-            .executed(&instances)
-            .answer(&self.execution, self.limit)
-            .map(|it| it.finish(self.pretty))
-        {
+        let (datacenter, instances) = match &self.kept {
+            Some(kept) if self.found.is_empty() => (&kept.datacenter, &kept.instances),
+            Some(_) | None => (&self.datacenter, &self.found),
+        };
+        let instances = &Vec::from_iter(instances.iter().map(OwnedInstance::borrow));
+        let executed =
+            Executed { query: &self.query, instances, datacenter, failovers: self.failovers };
+        let answer = executed.answer(&self.execution, self.limit);
+        let (content, body) = match answer.map(|it| it.finish(self.pretty)) {
             Ok(Some(finished)) => finished,
             Ok(None) => return Purpose::Answers.refusal().into(),
             Err(exceeded) => return Error::from(exceeded).into(),
@@ -159,19 +175,31 @@ impl Failover {
         Response { content, body, headers, meta: Some(meta), ..Response::empty(200) }
     }
 
-    fn executed<'a>(&'a self, instances: &'a [HealthInstance<'a>]) -> Executed<'a> {
-        Executed {
-            query: &self.query,
-            instances,
-            datacenter: &self.datacenter,
-            failovers: self.failovers,
-        }
-    }
-
     /// How fresh the answer must be.
     pub const fn consistency(&self) -> crate::plan::Consistency {
         self.execution.consistency
     }
+}
+
+/// The failed instances that a query would select without its failover.
+fn kept_instances(
+    execution: &Execution,
+    query: &PreparedQuery,
+    snapshot: Reader<'_>,
+    coordinates: &Coordinates,
+) -> Vec<OwnedInstance> {
+    let (rows, service) = (snapshot.for_query(query), &query.service.service);
+    if !rows.is_failing_open(service) && !rows.mass_failure(service).is_some_and(|it| it.keeps) {
+        return Vec::new();
+    }
+    let mut local = query.clone();
+    local.service.failover = Default::default();
+    let owned = |HealthInstance { node, service, checks }: HealthInstance<'_>| OwnedInstance {
+        node: node.clone(),
+        service: service.clone(),
+        checks: checks.into_iter().cloned().collect(),
+    };
+    execution.instances(&local, snapshot, coordinates).into_iter().map(owned).collect()
 }
 
 /// The datacenters that `rules` allow, in their order. `others` are the known ones, nearest first.

@@ -33,7 +33,9 @@ pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> 
     });
     // The diagnosis may be older than the election of the leader that answers.
     let findings = diagnosis.findings.iter().filter(|it| place.is_unconfirmed || !it.is_outage());
-    let problems = findings.map(|it| Finding {
+    let findings: Vec<_> =
+        findings.map(|it| it.clone().shown_to(cx.snapshot.permissions())).collect();
+    let problems = findings.iter().map(|it| Finding {
         is_critical: it.severity == Severity::Critical,
         text: &it.problem,
         advice: &it.advice,

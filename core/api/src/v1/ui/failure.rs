@@ -74,6 +74,7 @@ pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> 
             critical_services: 0,
             critical_nodes: 0,
             mass_failures: Vec::new(),
+            failing_open: Vec::new(),
             is_unconfirmed: false,
             last_change: None,
             failed_servers: Vec::new(),

@@ -85,6 +85,8 @@ pub(super) fn frame<'a>(place: Place, section: Section, cx: &QueryContext<'a>) -
     }
     let critical = cx.snapshot.critical();
     let keeps = cx.snapshot.snapshot().mass_failure_settings().is_some_and(|it| it.keeps);
+    let mass_failures =
+        cx.snapshot.mass_failure_names().filter(|it| !cx.snapshot.is_failing_open(it));
     Frame {
         links: Links::new(place.depth, &context.datacenter),
         section,
@@ -92,7 +94,8 @@ pub(super) fn frame<'a>(place: Place, section: Section, cx: &QueryContext<'a>) -
         datacenters: datacenters.into_iter().map(|it| datacenter(it, cx)).collect(),
         server: cx.server_name(&context.node).unwrap_or_default(),
         critical_services: critical.services,
-        mass_failures: cx.snapshot.mass_failure_names().map(|it| (it, keeps)).collect(),
+        mass_failures: mass_failures.map(|it| (it, keeps)).collect(),
+        failing_open: cx.snapshot.failing_open().collect(),
         critical_nodes: critical.nodes,
         is_unconfirmed: place.is_unconfirmed,
         last_change,

@@ -66,8 +66,8 @@ use crate::wire::http::Method::{Get, Post};
 use crate::wire::http::{Content, Response};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    Get.at("/ui/", get).with_by_remainder(session::properties),
-    Post.at("/ui/", form::post).with_by_remainder(session::properties),
+    Get.at("/ui/", get).with_properties_from(session::properties),
+    Post.at("/ui/", form::post).with_properties_from(session::properties),
 ];
 
 pub(crate) const SIGN_ON_METHODS: Endpoint =

@@ -1,0 +1,138 @@
+//! Tests of weights, zones and failing open in DNS.
+
+use std::net::Ipv4Addr;
+
+use serde_json::{Value, json};
+use tribune_base::id::Uuid;
+use tribune_state::catalog::{Locality, Mesh};
+use tribune_state::mesh;
+use tribune_state::prepared_query::{self, PreparedQuery, ServiceQuery};
+
+use super::*;
+use crate::v1::config;
+
+const WEB: &str = "web.service.consul";
+
+/// An instance of `web` with the address `10.0.ZONE.NUMBER`.
+fn instance(zone: u8, number: u8) -> Registration {
+    let mut it = on(&format!("n{zone}-{number}"), &format!("10.0.{zone}.{number}"), "web", 80);
+    let locality = Some(json!({ "Zone": zone.to_string() }).to_string());
+    it.services[0].mesh = Some(Mesh { locality, ..Mesh::default() }.into());
+    it
+}
+
+fn entry(fields: &Value) -> Command {
+    mesh::Command::SetEntry { entry: config::parse(fields).unwrap().into(), cas: None }.into()
+}
+
+fn prefer_zone() -> Command {
+    let policy = json!({ "Mode": "failover" });
+    entry(&json!({ "Kind": "service-resolver", "Name": "web", "PrioritizeByLocality": policy }))
+}
+
+fn apply(store: &mut Store, command: impl Into<Command>) {
+    store.apply(store.index().next(), &command.into().into());
+}
+
+fn in_zone(zone: u8) -> Config {
+    Config { locality: Locality::new("", &zone.to_string()), ..Config::new("dc1") }
+}
+
+/// The addresses in one answer, which has at most `answers_max`.
+fn addresses(
+    store: &Store,
+    config: &Config,
+    name: &str,
+    answers_max: usize,
+    seed: u64,
+) -> Vec<Ipv4Addr> {
+    let query_source = &QuerySource::default();
+    let question = Question { name, kind: A, answers_max, query_source, found: None };
+    let (rows, rng) = (store.view().all(), &mut Rng::new(seed));
+    let answer = answer(&question, rows, &Coordinates::default(), config, 0, rng);
+    let address = |it: &Record| if let RecordData::A(it) = it.data { it } else { panic!("{it:?}") };
+    answer.answers.iter().map(address).collect()
+}
+
+#[test]
+fn the_first_place_follows_the_weights() {
+    let mut store = Store::default();
+    apply(&mut store, weighted(instance(0, 1), 9, 1));
+    apply(&mut store, weighted(instance(0, 2), 1, 1));
+    let service = ServiceQuery { service: "web".into(), ..ServiceQuery::default() };
+    let query = PreparedQuery { id: Uuid(1), name: "q".into(), service, ..Default::default() };
+    apply(&mut store, Command::PreparedQuery(prepared_query::Command::Create(query.into())));
+    let percent_of_first = |store: &Store, name| {
+        let is_first = |seed: &u64| {
+            let all = addresses(store, &Config::new("dc1"), name, 3, *seed);
+            assert_eq!(all.len(), 2, "a weight removes no record");
+            all[0].octets()[3] == 1
+        };
+        (0..2_000).filter(is_first).count() / 20
+    };
+    for name in [WEB, "q.query.consul"] {
+        assert!((87..=92).contains(&percent_of_first(&store, name)), "{name}");
+    }
+    apply(&mut store, checked(weighted(instance(0, 1), 9, 1), "web", Status::Warning));
+    assert!((46..=53).contains(&percent_of_first(&store, WEB)));
+    apply(&mut store, checked(weighted(instance(0, 1), 9, 0), "web", Status::Warning));
+    assert_eq!(percent_of_first(&store, WEB), 0);
+}
+
+#[test]
+fn calls_stay_in_their_zone_and_overload_no_instance_while_one_zone_drains() {
+    let mut store = Store::default();
+    (0..3).for_each(|zone| (0..10).for_each(|number| apply(&mut store, instance(zone, number))));
+    let zones_of_answer = |store: &Store| {
+        let all = addresses(store, &in_zone(0), WEB, 30, 0);
+        all.iter().map(|it| it.octets()[2]).collect::<BTreeSet<_>>().len()
+    };
+    assert_eq!(zones_of_answer(&store), 3, "the operator has not asked for zones yet");
+    apply(&mut store, prefer_zone());
+    assert_eq!(zones_of_answer(&store), 1);
+    for failed in 0..10 {
+        apply(&mut store, checked(instance(0, failed), "web", Status::Critical));
+        let mut loads = BTreeMap::<_, usize>::new();
+        for seed in 0..6_000 {
+            let caller = u8::try_from(seed % 3).unwrap();
+            let first = addresses(&store, &in_zone(caller), WEB, 1, seed)[0];
+            assert!(caller == 0 || first.octets()[2] == caller, "a whole zone keeps its calls");
+            *loads.entry(first).or_default() += 1;
+        }
+        assert_eq!(loads.len(), usize::from(29 - failed));
+        let mean = 6_000 / loads.len();
+        assert!(loads.values().all(|it| *it < mean * 17 / 10), "{loads:?}");
+    }
+}
+
+#[test]
+fn a_zone_without_the_tag_or_the_address_family_leaves_its_calls_to_others() {
+    let mut store = Store::default();
+    apply(&mut store, at(instance(0, 1), "2001:db8::1"));
+    apply(&mut store, tagged(instance(1, 1), &["new"]));
+    apply(&mut store, prefer_zone());
+    for name in [WEB, "new.web.service.consul"] {
+        assert_eq!(addresses(&store, &in_zone(0), name, 3, 0), [Ipv4Addr::new(10, 0, 1, 1)]);
+    }
+}
+
+#[test]
+fn a_service_that_fails_open_has_records_also_for_an_agent_that_wants_only_passing_ones() {
+    let mut store = Store::default();
+    let statuses = [Status::Critical, Status::Critical, Status::Warning];
+    for (number, status) in (1..).zip(statuses) {
+        apply(&mut store, checked(instance(0, number), "web", status));
+    }
+    let config = Config { only_passing: true, ..Config::new("dc1") };
+    let count = |store: &Store| addresses(store, &config, WEB, 9, 0).len();
+    assert_eq!(count(&store), 0);
+    apply(
+        &mut store,
+        entry(&json!({ "Kind": "service-defaults", "Name": "web", "FailOpen": true })),
+    );
+    assert_eq!(count(&store), 1);
+    apply(&mut store, checked(instance(0, 3), "web", Status::Critical));
+    assert_eq!(count(&store), 3);
+    apply(&mut store, checked(instance(0, 1), "web", Status::Passing));
+    assert_eq!(count(&store), 1);
+}

@@ -1,6 +1,7 @@
 //! One agent: its components, and the events that pass between them.
 
 mod access;
+mod cache;
 mod direct;
 mod findings;
 mod forward;
@@ -20,6 +21,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
+use tribune_state::catalog::Name;
 use tribune_state::receipt::Mark;
 use tribune_state::{Format, Snapshot, Store};
 
@@ -74,6 +76,7 @@ pub struct Agent {
     news: News,
     /// The local views of a client agent.
     lookups: Lookups,
+    saving: cache::Saving,
     shared_queries: SharedQueries,
     /// The services and checks of this agent.
     local: LocalSync,
@@ -146,6 +149,7 @@ impl Agent {
             problems: Problems::default(),
             news,
             lookups: Lookups::default(),
+            saving: cache::Saving::default(),
             shared_queries: SharedQueries::default(),
             local,
             leave: None,
@@ -293,6 +297,7 @@ impl Agent {
                 .poll_timeout()
                 .min(self.shared_queries.poll_timeout())
                 .min(self.moves.poll_timeout())
+                .min(self.poll_cache_timeout())
                 .min(self.tokens.poll_timeout(&self.cx)),
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
@@ -372,6 +377,7 @@ impl Agent {
         if self.server.is_none() {
             self.lookups.advance(&mut self.cx, (&self.membership, self.local.services()));
             self.tokens.advance(&mut self.cx);
+            self.review_restored_tokens();
             any |= self.cx.has_call_result();
         }
         any
@@ -648,6 +654,11 @@ impl Agent {
         if let Some(server) = &mut self.server {
             server.on_hashed(&mut self.cx, &mut self.local, hash);
         }
+    }
+
+    /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
+    pub fn on_missed(&mut self, services: BTreeSet<Name>) {
+        self.lookups.on_missed(services);
     }
 
     /// The version of the [view](Self::view). It changes whenever the view does.

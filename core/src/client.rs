@@ -5,12 +5,13 @@
 //! is what other threads read.
 //!
 //! `fallback` repeats the answers that no view can give. `shared_query` lets equal blocking queries share a call,
-//! and `tokens` knows what tokens permit.
+//! and `tokens` knows what tokens permit. `saved_cache` lets the views and the last answers outlive the process.
 
 mod amendment;
 pub mod fallback;
 mod link;
 pub(crate) mod lookups;
+pub mod saved_cache;
 pub(crate) mod shared_query;
 mod shared_rows;
 pub(crate) mod shown;

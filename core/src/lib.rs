@@ -86,7 +86,7 @@ pub mod view;
 
 pub use agent::{Agent, Restored};
 pub use call::Call;
-pub use client::fallback;
+pub use client::{fallback, saved_cache};
 pub use config::{Config, Encryption};
 pub use event::Event;
 pub use input::Input;

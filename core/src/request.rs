@@ -33,7 +33,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 
 pub use self::access::Attempt;
-pub use self::exchange::{Action, Environment, Exchange, IncomingRequest, Requester, Task};
+pub use self::exchange::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester, Task};
 use crate::call::Call;
 use crate::pool_kind::PoolKind;
 use crate::render::{self, Answer, Answers};

@@ -6,6 +6,7 @@
 //! other tasks send it messages through an [`AgentHandle`]. The connections to other agents are tasks of the
 //! same runtime, which has one thread in production. So frames reach the [`Agent`] without a thread switch.
 
+mod cache;
 mod render;
 mod snapshots;
 mod sources;
@@ -20,7 +21,7 @@ use std::task::Poll;
 
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::error;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::cached::Retraction;
@@ -112,6 +113,8 @@ pub struct Driver<W, S, C, N: Net> {
     /// The clusters that the connections expect.
     origins: calls::Origins,
     upload: UploadReservation,
+    /// The last task that was started to save the cache.
+    saving_cache: Option<JoinHandle<()>>,
 }
 
 /// The components of a [`Driver`], except its agent.
@@ -221,6 +224,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             version: None,
             origins: calls::Origins::new(),
             upload: UploadReservation::default(),
+            saving_cache: None,
         };
         (driver, handle)
     }
@@ -251,6 +255,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         };
         let _ = tokio::time::timeout(CLOSE_MAX, flushed).await;
         drop(listening);
+        self.save_last_cache().await;
         self.pool.close(CLOSE_MAX).await;
         stopped
     }
@@ -515,6 +520,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
             ToAgent::Hashed(hash) => self.agent.on_hashed(now, hash),
+            ToAgent::Missed(services) => self.agent.on_missed(services),
+            ToAgent::AnswersChanged(change) => self.agent.on_answers_changed(change),
+            ToAgent::CacheSaved(result) => self.agent.on_cache_saved(now, result),
             ToAgent::Stop => self.agent.handle(now, Input::Stop),
         }
     }
@@ -559,6 +567,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             stop |= matches!(output, Output::Stop);
             self.execute(now, output);
         }
+        self.save_cache();
         stop
     }
 

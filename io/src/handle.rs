@@ -1,5 +1,6 @@
 //! Access to the agent from other tasks: a view for reads, and a queue for requests.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,13 +8,16 @@ use std::task::{Context, Poll, ready};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::{Notify, mpsc, oneshot};
+use tribune_api::diagnosis::has_lost_all_instances;
 use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::comparison::StateHash;
+use tribune_core::saved_cache::CacheChange;
 use tribune_core::security::Security;
 use tribune_core::{Call, Input, Reply, RequestId, View};
+use tribune_state::catalog::Name;
 use tribune_state::trust;
 
 use crate::admission::MemoryBudget;
@@ -62,6 +66,12 @@ pub(crate) enum ToAgent {
     Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
     /// The state is hashed.
     Hashed(StateHash),
+    /// The lookups of these services have found no instance.
+    Missed(BTreeSet<Name>),
+    /// The last answers for DNS have changed.
+    AnswersChanged(CacheChange),
+    /// The attempt to save the cache has ended, with the length of the file or with an error.
+    CacheSaved(Result<usize, String>),
     /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,
@@ -139,6 +149,21 @@ impl AgentHandle {
     pub(crate) fn tolerate(&self, text: String) {
         // This fails only if the agent has stopped.
         let _ = self.shared.messages.send(ToAgent::Report(Input::Tolerated(text)));
+    }
+
+    /// A lookup has found no instance of this service. At a server, unknown names must not displace the others.
+    pub(crate) fn on_missed(&self, view: &View, service: Name) {
+        if !view.is_server || has_lost_all_instances(&view.snapshot, &service) {
+            self.observer().on_missed(service);
+        }
+    }
+
+    /// Passes such services on to a server.
+    pub(crate) fn report_missed(&self, services: BTreeSet<Name>) {
+        if !services.is_empty() {
+            // This fails only if the agent has stopped.
+            let _ = self.shared.messages.send(ToAgent::Missed(services));
+        }
     }
 
     /// Returns the cache of rendered answers.

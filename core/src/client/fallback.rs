@@ -25,6 +25,7 @@ use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 pub use self::http::CachedRead;
+use super::saved_cache::CacheChange;
 use crate::view::View;
 
 /// The last answers for one protocol. The shell keeps them for all its threads.
@@ -34,6 +35,9 @@ pub struct Store<K> {
     /// The memory of all entries, and that of the empty ones, in bytes.
     len: usize,
     empty_len: usize,
+    /// How the entries differ from those that were last saved, and how much of that the agent has been told.
+    unsaved: Option<CacheChange>,
+    reported: Option<CacheChange>,
 }
 
 /// Identifies an answer.
@@ -144,6 +148,8 @@ pub struct Earlier {
 pub(crate) struct Entry {
     response: Response,
     pub(crate) asked: Instant,
+    /// The age at that time. It is not zero if an earlier run of the agent has asked.
+    initial_age: Duration,
     is_empty: bool,
     len: usize,
     /// When the servers have last failed to answer, or were last asked since then.
@@ -203,7 +209,7 @@ impl<K: Key> StoreLookup<K> {
 
 impl<K> Default for Store<K> {
     fn default() -> Self {
-        Self { entries: BTreeMap::new(), len: 0, empty_len: 0 }
+        Self { entries: BTreeMap::new(), len: 0, empty_len: 0, unsaved: None, reported: None }
     }
 }
 
@@ -221,7 +227,7 @@ impl<K: Key> Store<K> {
     /// Begins a lookup. `is_refreshing`: another one with this key is waiting for the servers.
     pub fn plan(&mut self, now: Instant, key: &K, terms: &Terms, is_refreshing: bool) -> Plan {
         let Some(entry) = self.best(key) else { return Plan::Ask(None) };
-        let age = now.since(entry.asked);
+        let age = entry.age(now);
         if age < terms.fresh {
             return Plan::Use(entry.earlier(now, false));
         }
@@ -241,7 +247,7 @@ impl<K: Key> Store<K> {
 
     /// The answer to a lookup that the servers have failed, if it accepts one.
     pub fn repeat(&mut self, now: Instant, key: &K, terms: &Terms) -> Option<Earlier> {
-        let entry = self.best(key).filter(|it| now.since(it.asked) < terms.stale)?;
+        let entry = self.best(key).filter(|it| it.age(now) < terms.stale)?;
         entry.failed.get_or_insert(now);
         Some(entry.earlier(now, true))
     }
@@ -274,13 +280,15 @@ impl<K: Key> Store<K> {
         if self.entries.get(key).is_some_and(|it| !is_obsolete(it)) {
             return;
         }
+        let (count, is_new) = (self.entries.len(), !self.entries.contains_key(key));
         match verdict {
             Verdict::Failed => return,
             Verdict::Declined => return self.best(key).into_iter().for_each(|it| it.failed = None),
             Verdict::Gone => {
-                return self.remove(key.relatives(), |other, it| {
+                self.remove(key.relatives(), |other, it| {
                     key.covers(other) && is_obsolete(it) && !bug!(V16)
                 });
+                return self.on_change((self.entries.len() != count).then_some(CacheChange::Names));
             }
             Verdict::Truncated => self.remove(key..=key, |_, _| true),
             Verdict::Found | Verdict::Empty => self.remove(key.formats(), |_, it| is_obsolete(it)),
@@ -298,7 +306,22 @@ impl<K: Key> Store<K> {
             Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() };
         self.len += len;
         self.empty_len += if is_empty { len } else { 0 };
-        self.entries.insert(key.clone(), Entry { response, asked, is_empty, len, failed: None });
+        let entry =
+            Entry { response, asked, initial_age: Duration::ZERO, is_empty, len, failed: None };
+        self.entries.insert(key.clone(), entry);
+        // Clients that alternate between formats replace each other's entries.
+        let is_new_name = is_new && self.entries.len() != count;
+        self.on_change(Some(if is_new_name { CacheChange::Names } else { CacheChange::Rows }));
+    }
+
+    /// A change that is greater than those which this method has returned since the entries were last saved.
+    pub fn take_change(&mut self) -> Option<CacheChange> {
+        let before = std::mem::replace(&mut self.reported, self.unsaved);
+        self.unsaved.filter(|_| before < self.unsaved)
+    }
+
+    fn on_change(&mut self, change: Option<CacheChange>) {
+        self.unsaved = self.unsaved.max(change);
     }
 
     /// Evicts answers if they have more than `len_max` bytes: the empty ones, then the long ones, then the others, and
@@ -338,7 +361,11 @@ impl<K: Key> Store<K> {
 
 impl Entry {
     fn earlier(&self, now: Instant, is_stale: bool) -> Earlier {
-        Earlier { response: self.response.clone(), age: now.since(self.asked), is_stale }
+        Earlier { response: self.response.clone(), age: self.age(now), is_stale }
+    }
+
+    fn age(&self, now: Instant) -> Duration {
+        now.since(self.asked).saturating_add(self.initial_age)
     }
 }
 

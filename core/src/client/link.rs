@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
+use tribune_state::catalog::Name;
 use tribune_state::format::Format;
 
+use super::saved_cache::{self, Confirmation};
 use super::shown::Contact;
 use super::table::Table;
 use crate::cx::Cx;
@@ -23,6 +25,10 @@ pub(super) struct Link {
     pub(super) renewal: Renewal,
     /// Whether the server has an earlier release, without views of folders.
     pub(super) lacks_folders: bool,
+    /// The services without instances that the next poll reports.
+    pub(super) missed: BTreeSet<Name>,
+    /// After a start with a saved cache: until then, an agent that knows no server is still joining, and is not cut off.
+    pub(super) joins_until: Instant,
     /// The server that knows the views.
     server: Option<ServerId>,
     /// The number of the last poll.
@@ -69,6 +75,10 @@ impl Link {
         if !is_due {
             return;
         }
+        if self.is_joining(cx) {
+            self.next_poll = self.joins_until;
+            return;
+        }
         let Some((server, _)) = cx.directory.pick(now, &self.tried) else {
             self.cut_off();
             (self.open, self.server) = (None, None);
@@ -90,9 +100,14 @@ impl Link {
         if self.lacks_folders {
             table.drop_folders();
         }
+        if is_first {
+            table.find_secrets(cx.acl());
+        }
         let (views, dropped) = table.report(is_first, self.contact.through);
+        let missed = std::mem::take(&mut self.missed).iter().map(ToString::to_string).collect();
+        let missed = Some(missed).filter(|it: &Vec<_>| !it.is_empty());
         let (cluster, floor) = (self.cluster, self.floor);
-        let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped };
+        let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped, missed };
         self.open = Some(Open {
             server,
             sequence,
@@ -102,6 +117,23 @@ impl Link {
         });
         let (target, origin) = (Target::Server(server), Origin::Poll(sequence));
         cx.call(Call::Poll(Box::new(poll)), target, origin, now + hold + REPLY_MAX);
+    }
+
+    pub(super) fn is_joining(&self, cx: &Cx) -> bool {
+        cx.now() < self.joins_until && !cx.directory.knows_own_server()
+    }
+
+    /// What a server has last said about the views.
+    pub(super) fn confirmation(&self, cx: &Cx) -> Confirmation {
+        let at = saved_cache::before(cx.wall(), self.contact.age(cx.now()));
+        Confirmation { cluster: self.cluster, through: self.contact.through, at }
+    }
+
+    /// Continues with views that a server has confirmed before this agent started.
+    pub(super) fn restore(&mut self, cx: &Cx, Confirmation { cluster, through, at }: Confirmation) {
+        let lag = saved_cache::age(at, cx.wall());
+        self.contact = Contact { through, confirmed_at: cx.now(), lag, ..Contact::default() };
+        (self.cluster, self.floor) = (cluster, through);
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
@@ -147,7 +179,7 @@ impl Link {
 
     /// Gossip reports a server, which may end an outage.
     pub(super) fn on_server_joined(&mut self, cx: &mut Cx) {
-        if self.contact.is_cut_off {
+        if self.contact.is_cut_off || cx.now() < self.joins_until {
             self.next_poll = self.next_poll.min(cx.now() + cx.rng.up_to(self.spread()));
         }
     }
@@ -165,8 +197,16 @@ impl Link {
 
     /// Stops polling, because there are no views. The server forgets this agent by itself.
     pub(super) fn rest(&mut self) {
-        let &mut Self { members, lacks_folders, sequence, cluster, floor, .. } = self;
-        *self = Self { members, lacks_folders, sequence, cluster, floor, ..Self::default() };
+        let &mut Self { members, lacks_folders, joins_until, sequence, cluster, floor, .. } = self;
+        *self = Self {
+            members,
+            lacks_folders,
+            joins_until,
+            sequence,
+            cluster,
+            floor,
+            ..Self::default()
+        };
     }
 
     pub(super) const fn cut_off(&mut self) {

@@ -14,17 +14,21 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Member;
 use tribune_local::{ChangeSeq, LocalServices};
+use tribune_state::catalog::Name;
+use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::amendment::{Hearing, Knowledge, OwnServices};
 use super::link::Link;
+use super::saved_cache::{CacheChange, CacheScope, Confirmation, SavedSubject, SavedView};
 use super::shown::Contact;
 use super::table::Table;
 use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::pending::{Pending, RequestId};
 use crate::reply::Restart;
+use crate::rpc::calls::CUT_OFF_MAX;
 use crate::rpc::{Reply, RpcError};
-use crate::subscription::{Delivery, LEASE, LocalViews, Lookup, Updates, ViewId};
+use crate::subscription::{Delivery, LEASE, LocalViews, Lookup, MISSED_MAX, Updates, ViewId};
 
 /// The views of a client agent, and the lookups that wait for them.
 #[derive(Debug, Default)]
@@ -125,6 +129,7 @@ impl Lookups {
         self.published = (contact, self.published.1 + 1);
         if contact.is_cut_off && !before.is_cut_off {
             self.release(cx, |_, _| true);
+            self.table.on_cut_off();
             if cx.acl().is_on() && cx.acl().down_policy == DownPolicy::Deny {
                 self.wake_all(cx);
             }
@@ -196,6 +201,9 @@ impl Lookups {
             updates.changed.iter().for_each(|it| table.update(now, it, size_max, knowledge));
             updates.changed.iter().map(|it| it.id).collect()
         });
+        if updates.is_complete {
+            self.table.drop_restored();
+        }
     }
 
     /// Gossip reports a change of a member. `is_server`: it is a server, and alive.
@@ -325,6 +333,55 @@ impl Lookups {
             (self.table.len() != 0).then(|| self.link.poll_timeout()),
         ];
         times.into_iter().flatten().min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Adds the views of an earlier run.
+    pub(crate) fn restore(
+        &mut self,
+        cx: &mut Cx,
+        nearby: Nearby<'_>,
+        confirmation: Confirmation,
+        subjects: Vec<SavedSubject>,
+    ) {
+        let (now, size_max) = (cx.now(), cx.config().context.views_max);
+        self.link.restore(cx, confirmation);
+        self.link.joins_until = now + patience(cx);
+        self.follow_own(now, nearby.1);
+        self.change_table(cx, nearby, |table, knowledge| {
+            table.restore(now, subjects, size_max, knowledge);
+            Vec::new()
+        });
+        self.published.0 = self.link.contact;
+    }
+
+    pub(crate) fn confirmation(&self, cx: &Cx) -> Confirmation {
+        self.link.confirmation(cx)
+    }
+
+    pub(crate) fn to_saved(&self, scope: CacheScope) -> Vec<(Excerpt, Vec<SavedView>)> {
+        self.table.to_saved(scope)
+    }
+
+    /// How the views in this scope have changed since the last call.
+    pub(crate) fn take_change(&mut self, scope: CacheScope) -> Option<CacheChange> {
+        self.table.take_change(scope)
+    }
+
+    /// Lookups have found no instance of these services.
+    pub(crate) fn on_missed(&mut self, services: BTreeSet<Name>) {
+        let room = MISSED_MAX.saturating_sub(self.link.missed.len());
+        let is_empty = |it: &Name| self.table.is_empty(&Subject::Service(Arc::clone(it)));
+        self.link.missed.extend(services.into_iter().filter(is_empty).take(room));
+    }
+
+    /// Until when a DNS question that no view answers may look for a server, if that is not as long as usual. In an outage,
+    /// its client learns at once that the servers are gone. At the start, no saved answer comes before theirs.
+    pub(crate) fn deadline_of_questions(&self, cx: &Cx) -> Option<Instant> {
+        let soon = cx.now() + CUT_OFF_MAX;
+        if self.link.is_joining(cx) {
+            return Some(soon.max(self.link.joins_until));
+        }
+        (self.is_cut_off() && cx.directory.knows_own_server()).then_some(soon)
     }
 
     /// Whether no server answers the polls.

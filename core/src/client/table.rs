@@ -1,5 +1,7 @@
 //! The views of a client agent: their rows, their limits, and when they are dropped.
 
+mod saved;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use tribune_base::tree::Tree;
 use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::amendment::Knowledge;
+use super::saved_cache::CacheChange;
 use super::shared_rows::SharedRows;
 use super::shown::{LocalView, Rendered, Shown};
 use crate::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
@@ -42,6 +45,10 @@ pub(super) struct Table {
     size: usize,
     /// The memory for the answers that are rendered from the views.
     rendered: Arc<Rendered>,
+    /// The views from an earlier run that no server has updated yet.
+    restored: BTreeSet<ViewId>,
+    /// How the views of the catalog and those of keys differ from what was last saved.
+    unsaved: [Option<CacheChange>; 2],
 }
 
 /// How many views an agent may have.
@@ -71,6 +78,7 @@ struct Class {
 #[derive(Debug)]
 struct Entry {
     key: ViewKey,
+    /// `None`: the anonymous one, or a restored view lacks its secret.
     token: Option<Secret>,
     class: Class,
     used: Instant,
@@ -92,6 +100,7 @@ impl Table {
     ) -> Option<ViewId> {
         if let Some(&id) = self.ids.get(&key) {
             self.file(id, |it| it.used = now);
+            self.set_secret(id, token);
             if let Some(Shown::Loaded { renew_at, .. }) = self.shown.get_mut(&key)
                 && *renew_at <= now
             {
@@ -176,6 +185,8 @@ impl Table {
     fn remove(&mut self, id: ViewId) -> Option<ViewKey> {
         let Entry { key, class, used, .. } = self.views.remove(&id)?;
         self.ids.remove(&key);
+        self.restored.remove(&id);
+        self.on_change(class, CacheChange::Names);
         self.of_class(class).remove(&(used, id));
         self.shown.remove(&key);
         self.unconfirmed.insert(id, false);
@@ -189,9 +200,15 @@ impl Table {
 
     /// Drops a view, and leaves its lookups to the servers until the given time.
     pub(super) fn refuse(&mut self, id: ViewId, until: Instant) {
+        let (class, before) = (self.views.get(&id).map(|it| it.class), self.unsaved);
         if let Some(key) = self.remove(id).filter(|_| self.refused.len() < VIEWS_MAX) {
             self.shown.insert(key.clone(), Shown::Refused);
             self.refused.insert(key, until);
+        }
+        if bug!(V17) {
+            self.unsaved = before;
+        } else if let Some(class) = class {
+            self.on_change(class, CacheChange::Revocation);
         }
     }
 
@@ -202,7 +219,10 @@ impl Table {
 
     /// Drops all views.
     pub(super) fn clear(&mut self) {
-        *self = Self { version: self.version + 1, last_id: self.last_id, ..Self::default() };
+        let unsaved =
+            if self.views.is_empty() { self.unsaved } else { [Some(CacheChange::Revocation); 2] };
+        *self =
+            Self { version: self.version + 1, last_id: self.last_id, unsaved, ..Self::default() };
     }
 
     /// Drops the views that were not used for long. `is_used` protects one. Without servers, only views without
@@ -248,6 +268,8 @@ impl Table {
         (entry.known, entry.grant) = (update.at.max(Index(1)), Some(grant));
         let class = Class { has_rows, ..entry.class };
         let is_added = class != entry.class && has_rows;
+        let before = entry.class;
+        self.on_update(id, before, class);
         self.unconfirmed.insert(id, false);
         let has_place = !is_added
             || self.of_class(class).len() < Places::within(size_max).with_rows()
@@ -342,13 +364,15 @@ impl Table {
             subject: it.key.1.clone(),
             token: it.token.clone(),
         };
+        let has_secret = |(_, it): &(&ViewId, &Entry)| !it.lacks_secret();
         if is_first {
             self.unconfirmed.clear();
-            return (self.views.iter().map(wanted).collect(), Vec::new());
+            return (self.views.iter().filter(has_secret).map(wanted).collect(), Vec::new());
         }
         self.unconfirmed.values_mut().for_each(|it| *it = true);
         let ids = self.unconfirmed.keys();
-        let views = ids.clone().filter_map(|it| self.views.get_key_value(it)).map(wanted);
+        let views = ids.clone().filter_map(|it| self.views.get_key_value(it));
+        let views = views.filter(has_secret).map(wanted);
         (views.collect(), ids.filter(|it| !self.views.contains_key(it)).copied().collect())
     }
 
@@ -369,6 +393,11 @@ impl Table {
             Shown::Loaded { view, .. } => Some(view),
             Shown::Refused => None,
         }
+    }
+
+    /// Whether the servers have said that a subject has no rows.
+    pub(super) fn is_empty(&self, subject: &Subject) -> bool {
+        self.rows.get(subject).is_some_and(|it| it.original.is_empty())
     }
 
     /// Whether a view exists, but has had no update yet.

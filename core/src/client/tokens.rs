@@ -15,6 +15,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
 
 use self::watch::Watch;
+use super::saved_cache::SavedToken;
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::pending::{Pending, RequestId};
@@ -148,6 +149,20 @@ impl Tokens {
     fn forget(&mut self, cx: &mut Cx, token: Option<Digest>) {
         self.len -= self.known.remove(&token).map_or(0, |it| it.len);
         cx.event(Event::TokenChanged(token));
+    }
+
+    /// The version of a token's permissions, if the servers have described it.
+    pub(crate) fn version_of(&self, token: Option<Digest>) -> Option<u64> {
+        self.known.get(&token).map(|it| it.version)
+    }
+
+    pub(crate) fn to_saved(&self) -> impl Iterator<Item = SavedToken> {
+        let all = self.known.iter();
+        all.map(|(token, it)| SavedToken {
+            token: *token,
+            version: it.version,
+            expires: it.expires,
+        })
     }
 
     /// The caller while no server answers.

@@ -83,7 +83,7 @@ pub enum Requester {
 
 /// The agent at the moment of an input.
 #[allow(missing_debug_implementations, reason = "it only borrows")]
-pub struct Environment<'a> {
+pub struct AgentSnapshot<'a> {
     /// The newest view.
     pub view: &'a View,
     /// The time.
@@ -155,11 +155,11 @@ impl<'a> Exchange<'a> {
         incoming: IncomingRequest<'a>,
         route: Route,
         requester: Requester,
-        env: &Environment<'_>,
+        snapshot: &AgentSnapshot<'_>,
     ) -> Self {
         let mut this = Self {
             attempt: Attempt::routed(route, requester.tracking()),
-            allowance: Allowance::new(env.budget_max),
+            allowance: Allowance::new(snapshot.budget_max),
             cost: None,
             source: Source::View,
             cached: None,
@@ -172,7 +172,7 @@ impl<'a> Exchange<'a> {
             this.cost = Some(CostKey::of(&cbor::encode(query), "of other datacenters"));
         } else if let Some(request) = this.incoming.http() {
             if route.may_be_costly(&request) {
-                this.cost = Some(CostKey::of_request(&route, request.path, env.view));
+                this.cost = Some(CostKey::of_request(&route, request.path, snapshot.view));
             }
             // The server of a client has reserved its body while it read it. A restore has its memory too.
             if matches!(this.requester, Requester::Agent { .. })
@@ -186,7 +186,7 @@ impl<'a> Exchange<'a> {
                 this.actions.push_back(Action::Reserve { claim, timeout: Some(QUEUE_TIMEOUT) });
             }
         }
-        this.begin_attempt(env);
+        this.begin_attempt(snapshot);
         this
     }
 
@@ -220,58 +220,58 @@ impl<'a> Exchange<'a> {
     }
 
     /// Authorizes and plans the request, and answers it if the view can. `new_id` returns unpredictable ids.
-    pub fn evaluate(&mut self, env: &Environment<'_>, new_id: &mut dyn FnMut() -> Uuid) {
-        let step = self.step(env, new_id);
+    pub fn evaluate(&mut self, snapshot: &AgentSnapshot<'_>, new_id: &mut dyn FnMut() -> Uuid) {
+        let step = self.step(snapshot, new_id);
         self.actions.extend(self.attempt.tolerated.take().map(Action::Tolerate));
         match step {
-            _ if self.allowance.must_wait() => self.begin_attempt(env),
-            Err(error) => self.respond(Err(error), env),
+            _ if self.allowance.must_wait() => self.begin_attempt(snapshot),
+            Err(error) => self.respond(Err(error), snapshot),
             Ok(Step::Done(answer)) => {
                 self.source = Source::View;
-                self.hold(answer, env);
+                self.hold(answer, snapshot);
             }
-            Ok(step) => self.execute(step, env),
+            Ok(step) => self.execute(step, snapshot),
         }
     }
 
     /// The task has ended.
-    pub fn on_reply(&mut self, result: Result<Reply, Error>, env: &Environment<'_>) {
+    pub fn on_reply(&mut self, result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
         let answer = match result {
-            result if self.source == Source::Store => return self.on_own_health(result, env),
+            result if self.source == Source::Store => return self.on_own_health(result, snapshot),
             Ok(Reply::Restart(reason)) => {
                 self.attempt.restart(reason);
-                return self.begin_attempt(env);
+                return self.begin_attempt(snapshot);
             }
             Ok(reply) => Answer::from(reply),
             // Only a response can carry the accessor to the audit log.
             Err(error) if self.attempt.accessor.is_some() && self.requester.is_final(&error) => {
                 error.into()
             }
-            Err(error) => return self.respond(Err(error), env),
+            Err(error) => return self.respond(Err(error), snapshot),
         };
         if self.source == Source::AgentList && answer.response.is_limited() {
             self.allowance.on_list_refused();
         }
-        self.hold(answer, env);
+        self.hold(answer, snapshot);
     }
 
     /// The budget has counted the answer of [`Action::Hold`], or has no room for it.
-    pub fn on_held(&mut self, mut answer: Answer, fits: bool, env: &Environment<'_>) {
+    pub fn on_held(&mut self, mut answer: Answer, fits: bool, snapshot: &AgentSnapshot<'_>) {
         if !fits {
             let len = answer.first_piece_mut().len();
             self.allowance.on_no_room(self.route.priority.rank(len), len);
         }
         if !self.allowance.must_wait() {
             self.attempt.finish(&mut answer.response);
-            return self.respond(Ok(answer), env);
+            return self.respond(Ok(answer), snapshot);
         }
         if let Some(next) = answer.response.next.filter(|it| held::continues(it))
             && let Some(request) = self.incoming.http().filter(|it| Fetch::of(it).is_none())
         {
-            let release = held::release(&request.to_owned(&env.view.context.node), &next);
+            let release = held::release(&request.to_owned(&snapshot.view.context.node), &next);
             self.actions.push_back(Action::ReleaseList(release));
         }
-        self.begin_attempt(env);
+        self.begin_attempt(snapshot);
     }
 
     /// The memory of [`Action::Reserve`] was refused.
@@ -279,38 +279,38 @@ impl<'a> Exchange<'a> {
         self.actions = [Action::Respond(Err(error))].into();
     }
 
-    fn begin_attempt(&mut self, env: &Environment<'_>) {
-        if self.reserve_for_answer(env) {
+    fn begin_attempt(&mut self, snapshot: &AgentSnapshot<'_>) {
+        if self.reserve_for_answer(snapshot) {
             let (cost, is_new) = (self.cost, !self.allowance.has_waited());
             self.actions.push_back(Action::Evaluate { cost, is_new });
         }
     }
 
     /// Waits for the memory that the allowance lacks, if it lacks any. Returns false if the request is refused instead.
-    fn reserve_for_answer(&mut self, env: &Environment<'_>) -> bool {
+    fn reserve_for_answer(&mut self, snapshot: &AgentSnapshot<'_>) -> bool {
         if !self.allowance.must_wait() {
             return true;
         }
-        let Some((claim, deadline)) = self.allowance.next_claim(env.now, env.view) else {
+        let Some((claim, deadline)) = self.allowance.next_claim(snapshot.now, snapshot.view) else {
             self.on_refused(tribune_api::memory::Purpose::Answers.refusal());
             return false;
         };
-        let timeout = Some(deadline.since(env.now));
+        let timeout = Some(deadline.since(snapshot.now));
         self.actions.extend([Action::ReleaseMemory, Action::Reserve { claim, timeout }]);
         true
     }
 
     fn step(
         &mut self,
-        env: &Environment<'_>,
+        snapshot: &AgentSnapshot<'_>,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Result<Step, Error> {
-        let answers = &self.allowance.limit(env.answers);
+        let answers = &self.allowance.limit(snapshot.answers);
         let from = match &self.requester {
             Requester::Agent { recipient, .. } => Some(recipient),
             Requester::Client | Requester::Internal => None,
         };
-        let arrival = Arrival { from, view: env.view, now: env.now, answers };
+        let arrival = Arrival { from, view: snapshot.view, now: snapshot.now, answers };
         let mut request = match &self.incoming {
             IncomingRequest::Http(request) => request.clone(),
             IncomingRequest::OwnedHttp(request) => request.as_request(),
@@ -334,11 +334,11 @@ impl<'a> Exchange<'a> {
         Ok(step)
     }
 
-    fn execute(&mut self, mut step: Step, env: &Environment<'_>) {
-        if self.allowance.on_step(&step, &self.route, env.view) {
+    fn execute(&mut self, mut step: Step, snapshot: &AgentSnapshot<'_>) {
+        if self.allowance.on_step(&step, &self.route, snapshot.view) {
             self.actions.push_back(Action::ReleaseMemory);
         }
-        if !self.reserve_for_answer(env) {
+        if !self.reserve_for_answer(snapshot) {
             return;
         }
         if let Requester::Client = self.requester
@@ -363,10 +363,10 @@ impl<'a> Exchange<'a> {
     }
 
     /// Counts an answer until it is sent, unless its connection covers it.
-    fn hold(&mut self, mut answer: Answer, env: &Environment<'_>) {
+    fn hold(&mut self, mut answer: Answer, snapshot: &AgentSnapshot<'_>) {
         let len = answer.first_piece_mut().len();
         if len <= CONNECTION_LEN {
-            return self.on_held(answer, true, env);
+            return self.on_held(answer, true, snapshot);
         }
         let changes = self.incoming.http().is_some_and(|it| self.route.changes(it.method));
         // A transaction that only reads has metadata. The number of backups has a limit of its own.
@@ -378,16 +378,16 @@ impl<'a> Exchange<'a> {
         self.actions.push_back(Action::Hold { answer, rank });
     }
 
-    fn respond(&mut self, mut result: Result<Answer, Error>, env: &Environment<'_>) {
+    fn respond(&mut self, mut result: Result<Answer, Error>, snapshot: &AgentSnapshot<'_>) {
         if let Requester::Client = self.requester
             && self.source != Source::Store
         {
             match &mut result {
                 Ok(answer) => {
-                    self.retract(&answer.response, env);
-                    self.record(answer, env);
+                    self.retract(&answer.response, snapshot);
+                    self.record(answer, snapshot);
                 }
-                Err(Error::UnknownToken) => self.retract(&Error::UnknownToken.into(), env),
+                Err(Error::UnknownToken) => self.retract(&Error::UnknownToken.into(), snapshot),
                 Err(_) => {}
             }
         }

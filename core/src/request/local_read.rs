@@ -27,6 +27,7 @@ impl<A: Answers> Arrival<'_, A> {
         step.or_else(|| {
             // The request has waited for a view that is gone.
             let request = attempt.has_waited.then(|| request.to_owned(&self.view.context.node))?;
+            let request = request.with_own_zone(&self.view.context);
             let request = rpc::Request::Http(request.for_next("index=0"));
             // Its time may be over, so it gets no more than a blocking query at its end.
             Some(forward(request, Recipient::AnyServer, Duration::from_millis(1)))

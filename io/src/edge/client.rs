@@ -14,7 +14,7 @@ use tribune_core::fallback::{CachedRead, Key as _, Verdict};
 use tribune_core::request::{IncomingRequest, Requester};
 
 use super::api::Api;
-use super::exchange::{self, ask_holder, release_list, with_environment};
+use super::exchange::{self, ask_holder, release_list, with_snapshot};
 use super::streamed::Streamed;
 use crate::http_server::{Body, Rest};
 
@@ -67,7 +67,7 @@ pub(super) async fn stream_cached(
         };
         let served;
         (served, rest) = Box::pin(fallback.serve(&lookup, &agent.shared().view, refresh)).await;
-        with_environment(agent, |env| exchange.on_served(served, rest.is_none(), env));
+        with_snapshot(agent, |snapshot| exchange.on_served(served, rest.is_none(), snapshot));
     }
     let answer = with_rest(exchange::run(agent, exchange, Some(api)).await?, request, api);
     Ok(Streamed { rest: rest.or(answer.rest), ..answer })

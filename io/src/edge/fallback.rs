@@ -1,8 +1,9 @@
 //! Runs a [`Store`] of last answers: asks the servers, and keeps its timeouts.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
@@ -11,6 +12,7 @@ use tribune_api::http::Response;
 use tribune_base::time::Instant;
 use tribune_core::View;
 use tribune_core::fallback::{Key, Plan, Served, Store, StoreLookup, Verdict};
+use tribune_core::saved_cache::CacheChange;
 
 use super::streamed::Streamed;
 use crate::admission::{MemoryBudget, lock};
@@ -27,6 +29,17 @@ pub(crate) struct Fallback<K> {
     refreshes: Mutex<BTreeMap<K, watch::Sender<()>>>,
     budget: MemoryBudget,
     clock: Clock,
+    /// Set if the agent saves this store.
+    pub(super) on_change: OnceLock<ChangeListener>,
+}
+
+/// Learns that a store differs from its saved copy.
+pub(crate) struct ChangeListener(pub(crate) Box<dyn Fn(CacheChange) + Send + Sync>);
+
+impl fmt::Debug for ChangeListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ChangeListener")
+    }
 }
 
 /// The one request for a key that goes on after its client has got an earlier answer.
@@ -36,7 +49,8 @@ impl<K: Key + Send + Sync + 'static> Fallback<K> {
     /// A store that is the cache of this budget.
     pub(super) fn new(clock: Clock, budget: MemoryBudget) -> Arc<Self> {
         let (store, refreshes) = (Mutex::default(), Mutex::default());
-        let this = Arc::new(Self { store, is_empty: true.into(), refreshes, budget, clock });
+        let (is_empty, on_change) = (true.into(), OnceLock::new());
+        let this = Arc::new(Self { store, is_empty, refreshes, budget, clock, on_change });
         let weak = Arc::downgrade(&this);
         this.budget
             .set_cache(move |len| _ = weak.upgrade().map(|it| it.change(|it| it.shrink(len))));
@@ -56,6 +70,9 @@ impl<K: Key + Send + Sync + 'static> Fallback<K> {
         change(store);
         self.is_empty.store(store.memory_len() == 0, Relaxed);
         self.budget.set_cache_len(store.memory_len());
+        if let Some((listener, change)) = self.on_change.get().zip(store.take_change()) {
+            (listener.0)(change);
+        }
     }
 
     pub(super) fn record(&self, key: &K, asked: Instant, verdict: Verdict, response: &Response) {

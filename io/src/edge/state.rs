@@ -7,12 +7,14 @@ use tribune_acl::Permissions;
 use tribune_api::agent::XdsList;
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::http::Response;
-use tribune_core::Pieces;
+use tribune_base::time::Instant;
 use tribune_core::admission::{HeldLists, SpareRequests};
 use tribune_core::request::dns::AnswerKey;
+use tribune_core::saved_cache::{CacheChange, SavedAnswer};
+use tribune_core::{Pieces, View};
 
 use super::cache::AnswerCache;
-use super::fallback::Fallback;
+use super::fallback::{ChangeListener, Fallback};
 use super::login::verifier::Verifier;
 use crate::admission::{CostlyReads, MemoryBudget};
 use crate::backup::downloads::Downloads;
@@ -66,6 +68,22 @@ impl EdgeState {
             logins: Verifier::default(),
             xds: OnceLock::new(),
         }
+    }
+
+    /// Adds the last answers for DNS of an earlier run, and reports later changes.
+    pub(crate) fn restore_answers(
+        &self,
+        answers: Vec<SavedAnswer>,
+        (view, now): (&View, Instant),
+        on_change: impl Fn(CacheChange) + Send + Sync + 'static,
+    ) {
+        self.dns_fallback.change(|it| it.restore(answers, view, now));
+        _ = self.dns_fallback.on_change.set(ChangeListener(Box::new(on_change)));
+    }
+
+    /// The last answers for DNS that are to be saved.
+    pub(crate) fn save_answers(&self, view: &View, now: Instant) -> Vec<SavedAnswer> {
+        self.dns_fallback.store().save(view, now)
     }
 
     /// Drops answers that are wrong. Those of an unknown token are wrong in DNS too.

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::escape::{Escaper as _, Http1Escaper};
 use super::socket::Socket;
-use super::{Closing, Connection, Responding, head_len, refusal};
+use super::{Closing, Connection, ResponseFuture, head_len, refusal};
 use crate::net::Stream;
 
 pub(super) async fn serve(
@@ -79,7 +79,7 @@ async fn answer_all(
     connection.await
 }
 
-fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding {
+fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> ResponseFuture {
     let mut codings = request.headers().get_all(header::TRANSFER_ENCODING).iter();
     let is_plain = codings.next().is_none_or(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked"));
     if !is_plain || codings.next().is_some() {
@@ -104,7 +104,7 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> Responding 
         }
         Ok(response)
     });
-    Responding { response, ..responding }
+    ResponseFuture { response, ..responding }
 }
 
 /// The connection of a longer head ends after the response, because hyper would keep the buffer.

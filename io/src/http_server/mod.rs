@@ -50,7 +50,7 @@ impl Default for Timeouts {
 /// The settings of one connection.
 pub(crate) struct Connection<'a> {
     /// Answers a request. The flag says that it is spare: it must not wait, because connections or memory are short.
-    pub(crate) handler: &'a (dyn Fn(Request<Incoming>, bool) -> Responding + Sync),
+    pub(crate) handler: &'a (dyn Fn(Request<Incoming>, bool) -> ResponseFuture + Sync),
     pub(crate) budget: &'a MemoryBudget,
     pub(crate) timeouts: Timeouts,
     pub(crate) head_len_max: usize,
@@ -63,7 +63,7 @@ pub(crate) struct Connection<'a> {
 }
 
 /// A request in progress. Dropping it cancels the request.
-pub(crate) struct Responding {
+pub(crate) struct ResponseFuture {
     pub(crate) response: Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>,
     /// Whether it may wait for long. Only such a request ends with the input of its client.
     pub(crate) may_wait: bool,
@@ -137,7 +137,7 @@ impl Connection<'_> {
 }
 
 /// The response to a request that does not reach the API. With HTTP/1.1, it ends the connection.
-pub(crate) fn refusal(status: StatusCode, text: impl Into<bytes::Bytes>) -> Responding {
+pub(crate) fn refusal(status: StatusCode, text: impl Into<bytes::Bytes>) -> ResponseFuture {
     let mut response = Response::new(Body::from(text.into()));
     *response.status_mut() = status;
     let mut set =
@@ -147,7 +147,7 @@ pub(crate) fn refusal(status: StatusCode, text: impl Into<bytes::Bytes>) -> Resp
         set(header::RETRY_AFTER, "1");
     }
     set(header::CONNECTION, "close");
-    Responding { response: Box::pin(async { Ok(response) }), may_wait: false }
+    ResponseFuture { response: Box::pin(async { Ok(response) }), may_wait: false }
 }
 
 /// The length of the target and the headers of a request.

@@ -6,6 +6,7 @@
 //! ```
 
 mod backups;
+mod cache;
 mod checks;
 mod diagnosis;
 mod edge;
@@ -63,6 +64,7 @@ use crate::config::Config;
 use crate::log;
 use crate::pid::PidFile;
 use crate::signal::{self, Signal, Signals};
+use cache::SavedCache;
 use checks::Checks;
 use edge::Edge;
 use files::OpenFiles;
@@ -290,6 +292,7 @@ fn spawn<S: Storage>(
     let waiting_max = answers_probes(config).then(|| files.waiting_max());
     let engine = Engine::new(config.containers.endpoint.clone());
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
+    let cache = SavedCache::open(config);
     let thread = thread::Builder::new().name("node".into()).spawn(move || {
         runtime.block_on(async move {
             let sockets = match Sockets::bind(&listen, gossip, waiting_max).await {
@@ -301,6 +304,9 @@ fn spawn<S: Storage>(
             };
             let (mut driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
             driver.set_engine(engine);
+            if let Some(SavedCache { scope, file }) = cache {
+                driver.restore_cache(scope, file.as_deref());
+            }
             // The main thread waits for both values.
             let _ = started.send(Ok(handle));
             let _ = ended.send(driver.run().await);
@@ -442,6 +448,7 @@ fn spawn_tasks(
         tasks.spawn(boxed(stored.keep_updated(agent.clone())));
     }
     tasks.spawn(boxed(Readiness::new(config, agent.clone()).report()));
+    tasks.spawn(boxed(systemd::feed_watchdog(agent.clone())));
     if config.server {
         tasks.spawn(boxed(policies::report(agent.clone())));
     }

@@ -3,27 +3,35 @@
 
 use std::ops::RangeInclusive;
 
+use minicbor::{Decode, Encode};
 use tribune_api::acl::DownPolicy;
 use tribune_api::dns::name::{self, Lookup};
 use tribune_api::dns::{self, Config, Question, Rcode, RecordKind, Source};
 use tribune_base::secret::Digest;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::Subject;
 
 use super::{Key, Store, Terms, Verdict};
+use crate::client::saved_cache::{self, CacheChange, SavedAnswer};
 use crate::request::dns::Attempt;
 use crate::view::View;
 
 /// Questions share a response only if their keys are equal, or differ in nothing but the format.
-#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
 pub struct AnswerKey {
+    #[n(0)]
     token: Option<Digest>,
     /// What the name stands for, however it is spelled.
+    #[n(1)]
     meaning: String,
+    #[n(2)]
     tag: Option<String>,
     /// The subject whose view could answer the question.
+    #[n(3)]
     subject: Option<Subject>,
+    #[cbor(n(4), with = "minicbor::bytes")]
     form: Vec<u8>,
+    #[n(5)]
     format: u32,
 }
 
@@ -142,7 +150,31 @@ impl Store<AnswerKey> {
     pub fn forget(&mut self, token: Option<Digest>) {
         let first = AnswerKey { token, ..AnswerKey::default() };
         let end = AnswerKey { meaning: char::MAX.into(), ..first.clone() };
+        let count = self.entries.len();
         self.remove(first..end, |_, _| true);
+        self.on_change((self.entries.len() != count).then_some(CacheChange::Revocation));
+    }
+
+    /// The answers for the [saved cache](saved_cache).
+    pub fn save(&mut self, view: &View, now: Instant) -> Vec<SavedAnswer> {
+        (self.unsaved, self.reported) = (None, None);
+        let mut answers = Vec::with_capacity(self.entries.len());
+        for (key, entry) in self.entries.iter().filter(|it| !it.0.is_outdated(view)) {
+            let asked = saved_cache::before(view.wall(now), entry.age(now));
+            answers.push(SavedAnswer { key: key.clone(), response: entry.response.clone(), asked });
+        }
+        answers
+    }
+
+    /// Adds the answers of an earlier run.
+    pub fn restore(&mut self, answers: Vec<SavedAnswer>, view: &View, now: Instant) {
+        for SavedAnswer { key, response, asked } in answers {
+            // The answers in other formats stay.
+            self.record(&key, now, Verdict::Truncated, &response, usize::MAX);
+            if let Some(entry) = self.entries.get_mut(&key) {
+                entry.initial_age = saved_cache::age(asked, view.wall(now));
+            }
+        }
     }
 }
 
@@ -157,7 +189,6 @@ mod tests {
     #![allow(deprecated)]
 
     use tribune_api::http::Response;
-    use tribune_base::time::Instant;
 
     use crate::compat::LastAnswers;
     use tribune_api::acl::Mode;

@@ -52,9 +52,14 @@ impl Tokens {
         } else {
             return;
         };
-        let token = token.as_ref().map(Secret::digest);
-        if cx.acl().is_on()
-            && !self.known.contains_key(&token)
+        if cx.acl().is_on() {
+            self.add_to_watch(token.as_ref().map(Secret::digest));
+        }
+    }
+
+    /// Asks the servers about a token, unless it is known.
+    pub(crate) fn add_to_watch(&mut self, token: Option<Digest>) {
+        if !self.known.contains_key(&token)
             && self.watch.queue.len() < KNOWN_MAX
             && self.watch.unverified.insert(token)
         {

@@ -7,7 +7,7 @@ use tribune_api::memory::{CONNECTION_LEN, Rank};
 use tribune_api::repeated::{OwnHealth, OwnRows};
 use tribune_base::time::Instant;
 
-use super::{Action, Environment, Exchange, Source, Task};
+use super::{Action, AgentSnapshot, Exchange, Source, Task};
 use crate::admission::{Claim, QUEUE_TIMEOUT};
 use crate::fallback::{CachedRead, Served, Store, StoreLookup, Verdict};
 use crate::render::Answer;
@@ -62,7 +62,7 @@ impl Exchange<'_> {
     }
 
     /// The lookup has ended. A new response `is_whole` unless its body goes on in pieces.
-    pub fn on_served(&mut self, served: Served, is_whole: bool, env: &Environment<'_>) {
+    pub fn on_served(&mut self, served: Served, is_whole: bool, snapshot: &AgentSnapshot<'_>) {
         self.actions.clear();
         self.source = Source::Store;
         let response = match served {
@@ -75,9 +75,9 @@ impl Exchange<'_> {
         let is_unconfirmed = response.meta.is_some_and(|it| !it.known_leader);
         if is_unconfirmed
             && is_whole
-            && !env.view.is_server
+            && !snapshot.view.is_server
             && let (Some(cached), Some(request)) = (&mut self.cached, self.incoming.http())
-            && let Some(rows) = OwnRows::of(&request, &response.body, &env.view.context)
+            && let Some(rows) = OwnRows::of(&request, &response.body, &snapshot.view.context)
         {
             let len = response.body.len();
             if CONNECTION_LEN < len {
@@ -87,30 +87,34 @@ impl Exchange<'_> {
             let health = OwnHealth::default();
             cached.amendment = Some(Amendment { response, rows, health, count: 0 });
         } else {
-            return self.hold(response.into(), env);
+            return self.hold(response.into(), snapshot);
         }
-        self.amend(env);
+        self.amend(snapshot);
     }
 
-    pub(super) fn on_own_health(&mut self, result: Result<Reply, Error>, env: &Environment<'_>) {
+    pub(super) fn on_own_health(
+        &mut self,
+        result: Result<Reply, Error>,
+        snapshot: &AgentSnapshot<'_>,
+    ) {
         let Amendment { rows, health, count, .. } = self.amendment();
         if let (Some(id), Ok(reply)) = (rows.ids().nth(*count), result) {
             health.insert(id, &Answer::from(reply).response);
         }
         *count += 1;
-        self.amend(env);
+        self.amend(snapshot);
     }
 
     /// Reads the health of the next instance, or responds after the last one.
-    fn amend(&mut self, env: &Environment<'_>) {
+    fn amend(&mut self, snapshot: &AgentSnapshot<'_>) {
         let Amendment { response, rows, health, count } = self.amendment();
         let next = rows.ids().nth(*count).map(OwnHealth::call);
         if let Some(call) = next {
             return self.actions.push_back(Action::Execute(Task::new(Step::Submit(call.into()))));
         }
         match rows.amended(health).map(|body| Response { body, ..response.clone() }) {
-            Ok(response) => self.hold(response.into(), env),
-            Err(error) => self.respond(Err(error), env),
+            Ok(response) => self.hold(response.into(), snapshot),
+            Err(error) => self.respond(Err(error), snapshot),
         }
     }
 
@@ -120,12 +124,12 @@ impl Exchange<'_> {
     }
 
     /// Drops the stored answers that a response proves wrong, also if its request lacks `?cached`.
-    pub(super) fn retract(&mut self, response: &Response, env: &Environment<'_>) {
+    pub(super) fn retract(&mut self, response: &Response, snapshot: &AgentSnapshot<'_>) {
         // An unknown token also loses its answers for DNS.
         if (response.outcome() == Outcome::Denied
-            || env.has_stored_answers && Retraction::is_possible(&self.route, response))
+            || snapshot.has_stored_answers && Retraction::is_possible(&self.route, response))
             && let Some(request) = self.incoming.http()
-            && let Some(retraction) = Retraction::of(&request, response, &env.view.context)
+            && let Some(retraction) = Retraction::of(&request, response, &snapshot.view.context)
         {
             self.actions.push_back(Action::Retract(retraction));
         }
@@ -135,11 +139,11 @@ impl Exchange<'_> {
     pub(super) fn record(
         &mut self,
         Answer { response, pieces }: &mut Answer,
-        env: &Environment<'_>,
+        snapshot: &AgentSnapshot<'_>,
     ) {
         if let Some(cached) = self.cached.as_ref().filter(|_| !CachedRead::is_from_view(response))
             && let Some(request) = self.incoming.http()
-            && let Ok(read) = CachedRead::new(&request, &cached.cache_control, env.view)
+            && let Ok(read) = CachedRead::new(&request, &cached.cache_control, snapshot.view)
             && let Ok(Some((key, terms))) = read.terms()
         {
             if terms.uses_store() {

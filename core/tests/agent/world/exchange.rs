@@ -3,7 +3,7 @@
 use tribune_api::error::Error;
 use tribune_base::id::Uuid;
 use tribune_base::time::Instant;
-use tribune_core::request::{Action, Environment, Exchange, Task};
+use tribune_core::request::{Action, AgentSnapshot, Exchange, Task};
 use tribune_core::{Answer, Uncached, View};
 
 /// Where an exchange has stopped.
@@ -13,20 +13,26 @@ pub enum Progress {
     Respond(Box<Result<Answer, Error>>),
 }
 
-pub const fn environment(view: &View, now: Instant) -> Environment<'_> {
-    Environment { view, now, answers: &Uncached, budget_max: usize::MAX, has_stored_answers: false }
+pub const fn environment(view: &View, now: Instant) -> AgentSnapshot<'_> {
+    AgentSnapshot {
+        view,
+        now,
+        answers: &Uncached,
+        budget_max: usize::MAX,
+        has_stored_answers: false,
+    }
 }
 
 /// Executes the actions that need nothing but the view.
 pub fn advance(
     exchange: &mut Exchange<'_>,
-    env: &Environment<'_>,
+    snapshot: &AgentSnapshot<'_>,
     new_id: &mut dyn FnMut() -> Uuid,
 ) -> Progress {
     loop {
         match exchange.poll() {
-            Action::Evaluate { .. } => exchange.evaluate(env, new_id),
-            Action::Hold { answer, .. } => exchange.on_held(answer, true, env),
+            Action::Evaluate { .. } => exchange.evaluate(snapshot, new_id),
+            Action::Hold { answer, .. } => exchange.on_held(answer, true, snapshot),
             Action::Execute(task) => return Progress::Execute(task),
             Action::Tolerate(text) => return Progress::Tolerate(text),
             Action::Respond(result) => return Progress::Respond(result.into()),

@@ -25,7 +25,7 @@ use crate::edge::api::Api;
 use crate::edge::client;
 use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
-use crate::http_server::{BodyLimit, Responding, discard_body, read_body};
+use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
 
 /// The body of a request.
 enum Payload {
@@ -41,7 +41,7 @@ pub(super) fn handle(
     from: SocketAddr,
     is_spare: bool,
     api: Arc<Api>,
-) -> Responding {
+) -> ResponseFuture {
     let (parts, mut body) = request.into_parts();
     // The response reuses the memory of the headers.
     let (head, mut headers) = (Head::new(&parts), parts.headers);
@@ -83,7 +83,7 @@ pub(super) fn handle(
         }
         Ok(response::of(answer, &head, headers, &api))
     });
-    Responding { response, may_wait }
+    ResponseFuture { response, may_wait }
 }
 
 fn body_limit(route: &Route, api: &Api) -> BodyLimit {

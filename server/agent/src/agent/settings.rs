@@ -185,6 +185,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         tagged_addresses,
         meta: meta(config),
         datacenter: config.datacenter.clone(),
+        locality: config.catalog.locality.clone(),
         script_checks: config.check.scripts,
         sidecar_ports: config.catalog.sidecar_ports.clone(),
         output_max: config.check.output_max_size,
@@ -211,6 +212,7 @@ pub(super) fn meta(config: &Config) -> BTreeMap<String, String> {
 pub(super) fn context(config: &Config) -> Context {
     Context {
         translate_wan_addrs: config.translate_wan_addrs,
+        locality: config.catalog.locality.clone(),
         pretty_always: config.http.pretty,
         kv_value_max: config.limits.kv_max_value_size,
         txn_len_max: config.limits.txn_max_req_len,
@@ -258,6 +260,7 @@ pub(super) fn dns(config: &Config) -> dns::Config {
         disable_compression: settings.disable_compression,
         enable_additional_node_meta_txt: settings.enable_additional_node_meta_txt,
         translate_wan_addrs: config.translate_wan_addrs,
+        locality: config.catalog.locality.clone(),
         node_ttl: seconds(settings.node_ttl),
         service_ttl: dns::ServiceTtl::new(ttl),
         soa: dns::Soa {

@@ -1,17 +1,24 @@
-//! Checks the settings for cached reads, external nodes, mass failures and the service mesh.
+//! Checks the settings for cached reads, zones, external nodes, mass failures and the service mesh.
 
 use std::ops::RangeInclusive;
 
+use serde::Deserialize;
+use tribune_core::saved_cache::CacheScope;
+use tribune_state::Locality;
 use tribune_state::mass_failure::Settings;
 use tribune_state::mesh::ConfigEntry;
 
 use super::check::Checker;
 
-/// The settings for cached reads, external nodes, mass failures and the service mesh.
+/// The settings for cached reads, zones, external nodes, mass failures and the service mesh.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Catalog {
     /// Whether `?cached` has an effect.
     pub use_cache: bool,
+    /// What a client agent saves of its cache.
+    pub saved_cache: CacheScope,
+    /// Where the agent and its clients are.
+    pub locality: Option<Locality>,
     /// Whether the leader runs the checks of external nodes.
     pub external_checks: bool,
     /// `None`: mass failures are not detected.
@@ -20,6 +27,16 @@ pub struct Catalog {
     pub sidecar_ports: RangeInclusive<u16>,
     /// The configuration entries that a new leader creates, unless they exist.
     pub config_entries: Vec<ConfigEntry>,
+}
+
+/// The block `locality`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a block with a region and a zone")]
+struct Place {
+    #[serde(alias = "Region")]
+    region: String,
+    #[serde(alias = "Zone")]
+    zone: String,
 }
 
 impl Checker<'_> {
@@ -36,11 +53,39 @@ impl Checker<'_> {
             }
         }
         Catalog {
+            locality: self.locality(),
+            saved_cache: self.saved_cache(),
             use_cache: self.flag("http_config.use_cache", true),
             external_checks,
             mass_failure: self.mass_failure(),
             sidecar_ports: first..=last,
             config_entries,
+        }
+    }
+
+    /// Only warns about a malformed block, which earlier releases accept.
+    fn locality(&mut self) -> Option<Locality> {
+        match Place::deserialize(self.settings.raw("locality")?) {
+            Ok(place) => Locality::new(&place.region, &place.zone),
+            Err(error) => {
+                self.warn(format!("locality is ignored: {error}"));
+                None
+            }
+        }
+    }
+
+    fn saved_cache(&mut self) -> CacheScope {
+        match self.settings.text(PERSIST).unwrap_or("discovery") {
+            "discovery" => CacheScope::Discovery,
+            "all" => CacheScope::All,
+            "off" => CacheScope::Off,
+            other => {
+                self.report(
+                    PERSIST,
+                    format!("{PERSIST} cannot be {other:?}. Use discovery, all or off"),
+                );
+                CacheScope::Off
+            }
         }
     }
 
@@ -75,3 +120,4 @@ impl Checker<'_> {
 
 const ACTION: &str = "mass_failure.action";
 const ENTRIES: &str = "config_entries.bootstrap";
+const PERSIST: &str = "cache.persist";

@@ -189,14 +189,13 @@ const REASONS: &[(&str, &str)] = &[
         "disable_update_check disable_anonymous_signature reporting cloud",
         "Tribune contacts no vendor",
     ),
-    ("cache", "servers send changes to the caches of agents, so nothing is fetched again"),
+    ("cache.entry_", "servers send changes to the caches of agents, so nothing is fetched again"),
     ("http_config.read_timeout", "a body may take any time while it makes progress"),
     (
         "http_config.write_timeout",
         "responses have no time limit, because streams and backups have no fixed length",
     ),
     ("limits.rpc_client_timeout", "each call has a deadline that follows from its request"),
-    ("cache.", "the cache has no rate limit of its own"),
     ("acl.policy_ttl acl.role_ttl", "changes of policies and roles take effect at once"),
     ("acl.enable_token_replication enable_acl_replication", "tokens are always replicated"),
     ("acl_enforce_version_8", "all kinds of rules are always enforced"),
@@ -236,7 +235,7 @@ const REASONS: &[(&str, &str)] = &[
     ("disable_http_unprintable_char_filter disable_kv_key_validation", "paths are always checked"),
     (
         "connect xds primary_gateways ports.grpc ports.expose_ addresses.grpc tls.grpc. performance.grpc_ \
-         performance.enable_xds enable_xds enable_central_service_config locality",
+         performance.enable_xds enable_xds enable_central_service_config",
         "the service mesh has no proxies. Discovery for gRPC and Envoy has the port ports.xds",
     ),
     (

@@ -134,7 +134,7 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("segment", Text),
     ignored("segments", Blocks),
     ignored("partition", Text),
-    ignored("locality", Raw),
+    honoured("locality", Raw),
 
     // Addresses and ports.
     honoured("bind_addr", Text),
@@ -447,6 +447,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("default_query_time", Duration),
     honoured("max_query_time", Duration),
     honoured("discovery_max_stale", Duration),
+    honoured("cache.persist", Text),
     ignored("cache.entry_fetch_rate", Float),
     ignored("cache.entry_fetch_max_burst", Int),
     unneeded("rpc.enable_streaming", Bool),

@@ -1,0 +1,139 @@
+//! A client agent's part in the [saved cache](crate::saved_cache).
+
+use tribune_api::diagnosis::Severity;
+use tribune_base::time::Instant;
+
+use super::Agent;
+use crate::client::saved_cache::{
+    self, CacheChange, CacheJob, CacheScope, Contents, PATH, SavedAnswer, SavedToken, Schedule,
+};
+use crate::cx::Cx;
+use crate::event::Event;
+
+/// The state of the file.
+#[derive(Debug, Default)]
+pub(super) struct Saving {
+    scope: CacheScope,
+    schedule: Schedule,
+    /// The tokens of the restored answers, until they expire or the servers have described them.
+    tokens: Vec<SavedToken>,
+    /// Whether the servers have described the token for DNS. Until then, its answers are not saved.
+    knows_dns_token: bool,
+}
+
+impl Agent {
+    /// Makes this client agent save its cache, and restores what the `file` has. Returns the last answers, for the
+    /// [store](crate::fallback::Store::restore) of the shell. Call this before the first request.
+    pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) -> Vec<SavedAnswer> {
+        self.saving.scope = scope;
+        let Some(file) = file.filter(|_| scope != CacheScope::Off) else { return Vec::new() };
+        // The new file lacks what this agent may no longer use.
+        self.saving.schedule.on_change(Some(CacheChange::Names));
+        let contents = match Contents::decode(&self.cx, file) {
+            Ok(contents) => contents,
+            Err(reason) => {
+                let problem =
+                    format!("The file {PATH} in the data directory {reason}, and is ignored.");
+                warn(
+                    &mut self.cx,
+                    "file_damaged",
+                    problem,
+                    "The agent fills its cache again from its servers.",
+                );
+                return Vec::new();
+            }
+        };
+        let Contents { confirmation, mut subjects, answers, tokens, .. } = contents;
+        subjects.retain(|it| scope.covers(&it.subject));
+        if !subjects.is_empty() || !answers.is_empty() {
+            let nearby = (&self.membership, self.local.services());
+            self.lookups.restore(&mut self.cx, nearby, confirmation, subjects);
+        }
+        tokens.iter().for_each(|it| self.tokens.add_to_watch(it.token));
+        self.saving.tokens = tokens;
+        self.review_restored_tokens();
+        answers
+    }
+
+    /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
+    pub fn on_answers_changed(&mut self, change: CacheChange) {
+        self.saving.schedule.on_change(Some(change));
+    }
+
+    /// The cache to save, if that is due. Report the result to [`on_cache_saved`](Self::on_cache_saved). Ask after the outputs of
+    /// each step are executed.
+    pub fn poll_cache_job(&mut self) -> Option<CacheJob> {
+        let change = self.lookups.take_change(self.saving.scope);
+        self.saving.schedule.on_change(change);
+        if self.saving.schedule.is_in_use() {
+            let token = self.cx.acl().dns_token().map(|it| it.digest);
+            let is_known = self.tokens.version_of(token).is_some();
+            if std::mem::replace(&mut self.saving.knows_dns_token, is_known) != is_known {
+                self.saving.schedule.on_change(Some(CacheChange::Names));
+            }
+        }
+        (self.next_save() <= self.cx.now()).then(|| self.cache_job())
+    }
+
+    /// The cache to save after the agent has stopped, and after any save in progress has ended.
+    pub fn last_cache_job(&mut self) -> Option<CacheJob> {
+        let is_in_use = self.saving.scope != CacheScope::Off && self.saving.schedule.is_in_use();
+        is_in_use.then(|| self.cache_job())
+    }
+
+    /// A [`CacheJob`] has ended, with the length of the file or with an error.
+    pub fn on_cache_saved(&mut self, now: Instant, result: Result<usize, String>) {
+        self.cx.advance(now);
+        if self.saving.schedule.end(now, result.as_ref().ok().copied())
+            && let Err(error) = result
+        {
+            let problem =
+                format!("The file {PATH} in the data directory cannot be written: {error}.");
+            let advice = "Check the disk. After a restart without servers, the agent may not know its names.";
+            warn(&mut self.cx, "cache_unsaved", problem, advice);
+        }
+    }
+
+    /// Drops the restored answers of a token that has expired, or has other permissions than before the restart.
+    pub(super) fn review_restored_tokens(&mut self) {
+        let Self { cx, tokens, saving, .. } = self;
+        saving.tokens.retain(|saved| {
+            let current = tokens.version_of(saved.token);
+            let has_ended = saved.expires.is_some_and(|it| it <= cx.wall())
+                || current.is_some_and(|it| it != saved.version);
+            if has_ended {
+                cx.event(Event::TokenChanged(saved.token));
+            }
+            !has_ended && current.is_none()
+        });
+    }
+
+    /// When a save is due, or a token of the restored answers expires.
+    pub(super) fn poll_cache_timeout(&self) -> Instant {
+        let expiry = self.saving.tokens.iter().filter_map(|it| it.expires).min();
+        let expiry = expiry.map(|it| self.cx.now() + saved_cache::age(self.cx.wall(), it));
+        self.next_save().min(expiry.unwrap_or(Instant::NEVER))
+    }
+
+    fn next_save(&self) -> Instant {
+        if self.saving.scope == CacheScope::Off || !self.is_acting() {
+            return Instant::NEVER;
+        }
+        self.saving.schedule.due(self.lookups.is_cut_off())
+    }
+
+    fn cache_job(&mut self) -> CacheJob {
+        let Self { cx, tokens, lookups, saving, .. } = self;
+        saving.schedule.on_change(lookups.take_change(saving.scope));
+        let tokens = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
+        CacheJob {
+            contents: Contents::new(cx, lookups.confirmation(cx), tokens),
+            subjects: lookups.to_saved(saving.scope),
+            has_revocation: saving.schedule.begin() == CacheChange::Revocation,
+        }
+    }
+}
+
+fn warn(cx: &mut Cx, kind: &str, problem: String, advice: &str) {
+    cx.event(Event::Found(Box::new(Severity::Warning.finding(kind, PATH, problem, advice))));
+}

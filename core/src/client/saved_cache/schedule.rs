@@ -1,0 +1,90 @@
+//! When the cache is saved. Each save rewrites the whole file, so the pause after it grows with its length.
+
+use tribune_base::time::{Duration, Instant};
+
+use super::CacheChange;
+
+/// Decides when the next save begins.
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    /// The greatest change that no save has taken yet.
+    unsaved: Option<CacheChange>,
+    /// The change that the save in progress has taken.
+    saving: Option<CacheChange>,
+    /// When the last save has ended, and the length of its file. `None`: there has been none.
+    last: Option<(Instant, usize)>,
+    /// Whether that save has failed.
+    has_failed: bool,
+}
+
+impl Schedule {
+    pub(crate) fn on_change(&mut self, change: Option<CacheChange>) {
+        self.unsaved = self.unsaved.max(change);
+    }
+
+    /// When the next save is due. `is_aging`: no server confirms the cache, so its age in the file stays right.
+    pub(crate) fn due(&self, is_aging: bool) -> Instant {
+        let (ended, len) = match self.last {
+            _ if self.saving.is_some() => return Instant::NEVER,
+            None if self.unsaved.is_some() => return Instant::START,
+            None => return Instant::NEVER,
+            Some(last) => last,
+        };
+        let for_len =
+            |bytes_per_second: u64| Duration::from_millis(len as u64 * 1_000 / bytes_per_second);
+        match self.unsaved {
+            Some(CacheChange::Revocation) => ended,
+            _ if self.has_failed => ended + RETRY,
+            Some(CacheChange::Names) => ended + NAMES_PAUSE + for_len(NAMES_RATE),
+            Some(CacheChange::Rows) => ended + ROWS_PAUSE + for_len(ROWS_RATE),
+            None if is_aging => Instant::NEVER,
+            None => ended + REFRESH + for_len(ROWS_RATE),
+        }
+    }
+
+    /// A save begins. Returns the greatest change in it.
+    pub(crate) fn begin(&mut self) -> CacheChange {
+        *self.saving.insert(self.unsaved.take().unwrap_or(CacheChange::Rows))
+    }
+
+    /// It has ended, with a file of this length or with a failure. Returns whether that is the first failure in a row.
+    pub(crate) fn end(&mut self, now: Instant, len: Option<usize>) -> bool {
+        let had_failed = std::mem::replace(&mut self.has_failed, len.is_none());
+        (self.saving, self.last) = (None, Some((now, len.unwrap_or(0))));
+        self.has_failed && !had_failed
+    }
+
+    /// Whether the agent has anything to save when it stops.
+    pub(crate) const fn is_in_use(&self) -> bool {
+        self.unsaved.is_some() || self.saving.is_some() || self.last.is_some()
+    }
+}
+
+/// The least pauses before a change is saved, and the most bytes per second that such changes write.
+const NAMES_PAUSE: Duration = Duration::from_millis(100);
+const NAMES_RATE: u64 = 4 << 20;
+const ROWS_PAUSE: Duration = Duration::from_secs(5);
+const ROWS_RATE: u64 = 200 << 10;
+
+/// Without changes, the file is written so often. Otherwise it would look older than it is.
+const REFRESH: Duration = Duration::from_secs(300);
+
+const RETRY: Duration = Duration::from_secs(30);
+
+#[test]
+fn a_large_cache_is_saved_less_often_unless_a_token_has_lost_rows() {
+    use CacheChange::{Names, Revocation, Rows};
+    let pauses = |len| {
+        [None, Some(Rows), Some(Names), Some(Revocation)].map(|change| {
+            let mut schedule = Schedule::default();
+            schedule.begin();
+            schedule.on_change(change);
+            assert_eq!(schedule.due(false), Instant::NEVER, "one save at a time");
+            schedule.end(Instant::START, len);
+            schedule.due(false).since_start().as_secs()
+        })
+    };
+    assert_eq!(pauses(Some(1_000)), [300, 5, 0, 0]);
+    assert_eq!(pauses(Some(40 << 20)), [504, 209, 10, 0]);
+    assert_eq!(pauses(None), [30, 30, 30, 0]);
+}

@@ -1,0 +1,72 @@
+//! Writes the [saved cache](saved_cache) of a client agent, on other threads.
+
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+use tracing::warn;
+use tribune_base::time::Duration;
+use tribune_core::saved_cache::{self, CacheJob, CacheScope};
+
+use super::{Checks, Driver, Storage};
+use crate::disk::wal::Wal;
+use crate::handle::{AgentHandle, ToAgent};
+use crate::net::Net;
+
+impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
+    /// Makes a client agent save its cache, and restores what the `file` has. Call this before [`run`](Self::run).
+    pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) {
+        let answers = self.agent.restore_cache(scope, file);
+        let at = (&self.agent.view(), self.clock.now());
+        let messages = self.messages();
+        let on_change = move |it| _ = messages.send(ToAgent::AnswersChanged(it));
+        self.handle.shared().edge.restore_answers(answers, at, on_change);
+    }
+
+    /// Starts a save, if one is due.
+    pub(super) fn save_cache(&mut self) {
+        if let Some(job) = self.agent.poll_cache_job() {
+            self.saving_cache = Some(self.spawn_save(job));
+        }
+    }
+
+    /// Saves the cache of an agent that has stopped.
+    pub(super) async fn save_last_cache(&mut self) {
+        let saved = async {
+            if let Some(task) = self.saving_cache.take() {
+                _ = task.await;
+            }
+            if let Some(job) = self.agent.last_cache_job() {
+                _ = self.spawn_save(job).await;
+            }
+        };
+        if timeout(LAST_SAVE_MAX, saved).await.is_err() {
+            warn!("the disk is too slow, so the agent stops without saving its cache");
+        }
+    }
+
+    fn spawn_save(&self, job: CacheJob) -> JoinHandle<()> {
+        let (storage, agent, messages) =
+            (self.storage.clone(), self.handle.clone(), self.messages());
+        self.edge.spawn(async move {
+            let has_revocation = job.has_revocation;
+            let result = write(&storage, agent, job).await;
+            if result.is_err()
+                && has_revocation
+                && let Err(error) = storage.save(vec![(saved_cache::PATH.to_owned(), None)]).await
+            {
+                warn!(%error, "cannot delete {}: delete it before the next start", saved_cache::PATH);
+            }
+            _ = messages.send(ToAgent::CacheSaved(result));
+        })
+    }
+}
+
+/// Returns the length of the new file.
+async fn write(storage: &impl Storage, agent: AgentHandle, job: CacheJob) -> Result<usize, String> {
+    let encode = move || job.encode(agent.shared().edge.save_answers(&agent.view(), agent.now()));
+    let bytes = spawn_blocking(encode).await.map_err(|it| it.to_string())?;
+    let len = bytes.len();
+    let saved = storage.save(vec![(saved_cache::PATH.to_owned(), Some(bytes))]).await;
+    saved.map(|()| len).map_err(|it| it.to_string())
+}
+
+const LAST_SAVE_MAX: Duration = Duration::from_secs(5);

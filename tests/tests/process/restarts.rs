@@ -1,0 +1,180 @@
+//! A client agent restarts: with the signals of its unit, and with its saved cache while all servers are down.
+
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+use tribune_tests::agent::{Agent, eventually, root};
+use tribune_tests::child::clean_command;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::delivery::Running;
+use tribune_tests::dns::{answer_count, question, rcode};
+
+const SERVFAIL: u8 = 2;
+const NAMES: [&str; 4] = ["web.service", "blue.web.service", "far.node", "q.query"];
+
+fn cache_file(agent: &Agent) -> PathBuf {
+    agent.data().join("cache/lookups")
+}
+
+fn file_has(agent: &Agent, text: &str) -> bool {
+    fs::read(cache_file(agent)).is_ok_and(|it| String::from_utf8_lossy(&it).contains(text))
+}
+
+/// The response code, and the number of addresses.
+fn resolve(agent: &Agent, name: &str) -> (u8, u16) {
+    let answer = agent.dns(&question(&format!("{name}.consul")));
+    (rcode(&answer), answer_count(&answer))
+}
+
+fn register(all: &Datacenter, service: &str) {
+    let instance = json!({ "Node": "far", "Address": "10.0.0.1", "Service": { "Service": service, "Tags": ["blue"] } });
+    assert_eq!(all.client.put("/v1/catalog/register", instance.to_string()).status, 200);
+}
+
+/// A datacenter whose client agent has resolved all `NAMES`.
+fn with_known_names() -> Datacenter {
+    let all = Datacenter::start(Mode::Secure);
+    register(&all, "web");
+    all.client.call("POST", "/v1/query", br#"{"Name":"q","Service":{"Service":"web"}}"#);
+    for name in NAMES {
+        eventually(name, || resolve(&all.client, name) == (0, 1));
+    }
+    all
+}
+
+/// Waits until the file has all that the agent knows now.
+fn wait_until_saved(all: &Datacenter, marker: &str) {
+    register(all, marker);
+    eventually("the marker resolves", || {
+        resolve(&all.client, &format!("{marker}.service")) == (0, 1)
+    });
+    eventually("the cache is saved", || file_has(&all.client, marker));
+}
+
+fn restart(agent: &mut Agent) {
+    agent.kill();
+    agent.spawn();
+    eventually("the agent listens", || agent.try_call("GET", "/v1/status/leader", b"").is_ok());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn known_names_resolve_after_restarts_without_servers() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    assert!(!file_has(&all.client, all.client.token.as_ref().unwrap()));
+    all.servers.iter_mut().for_each(Agent::kill);
+    for _ in 0..2 {
+        restart(&mut all.client);
+        for name in NAMES {
+            assert_eq!(resolve(&all.client, name), (0, 1), "{name}\n{}", all.client.log());
+        }
+        assert_eq!(resolve(&all.client, "other.service").0, SERVFAIL);
+        let listed = all.client.get("/v1/health/service/web?passing&stale");
+        assert_eq!((listed.status, listed.header("x-consul-knownleader")), (200, Some("false")));
+        assert!(listed.text().contains("10.0.0.1"));
+    }
+
+    all.servers.iter_mut().for_each(Agent::spawn);
+    all.wait_until_ready();
+    all.servers[0].put("/v1/catalog/deregister", r#"{"Node":"far"}"#);
+    for name in NAMES {
+        eventually(name, || resolve(&all.client, name).1 == 0);
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_revoked_token_does_not_return_with_the_cache() {
+    let mut all = with_known_names();
+    register(&all, "private");
+    let reader = r#"{"Policies":[{"Name":"builtin/global-read-only"}]}"#;
+    let token = all.client.put("/v1/acl/token", reader).json();
+    let read = |agent: &Agent| {
+        let secret = token["SecretID"].as_str().unwrap();
+        let path = format!("/v1/health/service/private?stale&token={secret}");
+        Agent::call_at(agent.http, "GET", &path, b"").unwrap()
+    };
+    eventually("the token reads", || read(&all.client).text().contains("10.0.0.1"));
+    eventually("the cache is saved", || file_has(&all.client, "private"));
+    let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
+    assert_eq!(all.client.call("DELETE", &path, b"").status, 200);
+    eventually("the file loses its rows", || !file_has(&all.client, "private"));
+
+    all.servers.iter_mut().for_each(Agent::kill);
+    restart(&mut all.client);
+    assert_eq!(resolve(&all.client, "web.service"), (0, 1));
+    assert_ne!(read(&all.client).status, 200);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_truncated_cache_gives_a_warning_and_a_normal_start() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    all.client.kill();
+    let whole = fs::read(cache_file(&all.client)).unwrap();
+    fs::write(cache_file(&all.client), &whole[..whole.len() / 2]).unwrap();
+    all.client.spawn();
+    all.client.wait_until_ready();
+    all.client.expect_log("cache/lookups in the data directory is damaged, and is ignored");
+    wait_until_saved(&all, "another");
+}
+
+/// The value of a setting in the unit of the package.
+fn unit_setting(name: &str) -> String {
+    let unit = fs::read_to_string(root().join("server/packaging/tribune.service")).unwrap();
+    unit.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).unwrap().to_owned()
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_restart_signal_of_the_unit_keeps_the_services_and_a_stop_removes_them() {
+    let mut all = Datacenter::start_with(Mode::Secure, |agent| {
+        let line = unit_setting("ExecStart");
+        line.split(' ').filter(|it| it.starts_with("-hcl")).for_each(|it| agent.add_argument(it));
+    });
+    let target = all.servers[0].lan.to_string();
+    let service =
+        json!({ "Name": "web", "Check": { "TCP": target, "Interval": "1h", "Status": "passing" } });
+    all.client.put("/v1/agent/service/register", service.to_string());
+    let read = |all: &Datacenter| all.servers[0].get("/v1/health/service/web?passing");
+    eventually("the instance passes", || read(&all).text() != "[]");
+    let created = read(&all).json()[0]["Service"]["CreateIndex"].clone();
+
+    all.client.signal(unit_setting("RestartKillSignal").strip_prefix("SIG").unwrap());
+    all.client.wait();
+    assert_ne!(read(&all).text(), "[]");
+    all.client.spawn();
+    all.client.wait_until_ready();
+    assert_eq!(read(&all).json()[0]["Service"]["CreateIndex"], created);
+
+    all.client.signal("TERM");
+    assert_eq!(all.client.wait(), Some(0));
+    eventually("the instance is gone", || {
+        all.servers[0].get("/v1/catalog/service/web").text() == "[]"
+    });
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn an_agent_without_servers_feeds_the_watchdog() {
+    let agent = Agent::prepare_as("c1", &["-bind=127.0.0.1"]);
+    let path = agent.dir().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    systemd.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut command = clean_command(&agent.binary);
+    command.args(&agent.arguments).env("NOTIFY_SOCKET", path).env("WATCHDOG_USEC", "400000");
+    let _running = Running::start(&mut command);
+    let mut messages = Vec::new();
+    for _ in 0..4 {
+        let mut message = [0; 32];
+        let len = systemd.recv(&mut message).unwrap();
+        messages.push(String::from_utf8_lossy(&message[..len]).into_owned());
+    }
+    messages.sort();
+    assert_eq!(messages, ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"]);
+}

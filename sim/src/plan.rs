@@ -310,6 +310,16 @@ pub enum Change {
 }
 
 impl Plan {
+    /// Whether the plan has [`LastingFault::BrokenCheck`]. Only its servers detect mass failures.
+    pub(crate) fn breaks_check(&self) -> bool {
+        self.has(|it| {
+            matches!(
+                it,
+                Fault::Accident(Accident::Lasting { fault: LastingFault::BrokenCheck, .. })
+            )
+        })
+    }
+
     /// Returns the plan of `seed`.
     pub fn new(seed: u64) -> Self {
         Self::of(seed, None, None)

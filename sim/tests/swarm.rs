@@ -228,6 +228,8 @@ fn each_planted_bug_of_a_lasting_fault_breaks_its_invariant() {
     let cases = [
         (Bug::A17, Mode::Secure, lasts, "AC-11"),
         (Bug::A18, Mode::Secure, lasts, "AC-12"),
+        (Bug::V17, Mode::Secure, lasts, "VW-8"),
+        (Bug::C07, Mode::Secure, lasts, "DG-1"),
         (Bug::A19, Mode::Open, lasts, "DG-1"),
         (Bug::A19, Mode::Secure, lasts, "DG-1"),
         (Bug::A20, Mode::Secure, lasts, "KR-1"),

@@ -342,6 +342,7 @@ catalogue! {
     C04 "a new address of a node does not change its index" Planted;
     C05 "a new leader marks all members as failed at first" Planted;
     C06 "DNS returns critical instances" Planted;
+    C07 "the diagnosis omits a service without a healthy instance" Planted;
 
     G01 "a refutation has the incarnation that it refutes" Planted;
     G02 "a push/pull revives dead members with an old state" Planted;
@@ -453,6 +454,7 @@ catalogue! {
 
     V15 "`?cached` gets no earlier answer in an outage" Planted;
     V16 "an answer is repeated after the servers have said that it is gone" Planted;
+    V17 "the saved cache keeps a view that the servers have refused" Planted;
 }
 
 #[test]

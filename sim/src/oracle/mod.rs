@@ -6,7 +6,7 @@
 //! the step.
 
 mod addresses;
-mod aggregate;
+pub(crate) mod aggregate;
 mod append_only;
 mod completeness;
 mod conformance;

@@ -62,6 +62,8 @@ pub enum LastingFault {
     UnusedToken,
     /// The token with which the secondary datacenter replicates is revoked.
     ReplicationToken,
+    /// A check fails all instances of a service, until the operator has let it fail open and mends the check.
+    BrokenCheck,
 }
 
 /// Adds the accidents to a plan that has its setup.
@@ -123,7 +125,7 @@ fn draw_lasting(plan: &Plan, rng: &mut Rng) -> Accident {
     let hosts =
         if agents != 0 && rng.chance(3, 4) { servers..servers + agents } else { 0..servers };
     let host = hosts.start + rng.below(hosts.len() as u64) as usize;
-    let mut faults = vec![LastingFault::FullQuota];
+    let mut faults = vec![LastingFault::FullQuota, LastingFault::BrokenCheck];
     if setup.mode != Mode::Open {
         faults.push(LastingFault::ServiceToken);
         faults.extend((servers <= host).then_some(LastingFault::UnusedToken));

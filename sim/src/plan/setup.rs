@@ -49,6 +49,8 @@ pub struct Setup {
     pub passes_days: bool,
     /// The memory budget of each agent in bytes. Further clients then exhaust it. `None`: there is no limit.
     pub budget: Option<usize>,
+    /// Whether client agents save their cache, and restore it after a restart.
+    pub saves_cache: bool,
 }
 
 /// An action of a user, an adversary or the operator. Its details are drawn when it is due, because they depend on
@@ -136,6 +138,14 @@ pub(super) fn draw(plan: &mut Plan) {
     draw_steps(plan, rng);
     draw_secondary(plan, rng);
     draw_overload(plan);
+    draw_saved_cache(plan);
+}
+
+/// Lets the client agents of some plans save their cache. A wall clock that is set cannot tell its age.
+fn draw_saved_cache(plan: &mut Plan) {
+    let sets_clocks = |it: &Fault| matches!(it, Fault::Step { .. } | Fault::Errand(Errand::Age(_)));
+    plan.setup.saves_cache =
+        Rng::stream(plan.seed, "saved cache").chance(1, 3) && !plan.has(sets_clocks);
 }
 
 /// Gives some plans with client agents a small memory budget, and most of these an outage of all servers.

@@ -39,6 +39,8 @@ pub(crate) struct Disk {
     wiped: Vec<LogId>,
     /// The stored members of the pool.
     pub(crate) members: Vec<SocketAddr>,
+    /// The saved cache of a client agent.
+    pub(crate) cache: Option<Bytes>,
     /// The content of `peers.json`.
     pub(crate) peers: Option<String>,
     /// Whether the log needs a repair.

@@ -12,7 +12,7 @@
 //! | `fallback` | the stored answers for `?cached` |
 //! | `dns` | DNS questions |
 //! | `log` | writes and flushes of the log |
-//! | `task` | snapshots, registration files and health checks |
+//! | `task` | snapshots, registration files, the saved cache and health checks |
 //! | `join` | `retry_join`, and the stored members |
 //! | `upload` | restores of backups |
 //! | `outsider` | the whole shell of an agent that does not belong to the cluster |
@@ -33,19 +33,22 @@ mod task;
 mod transport;
 mod upload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::agent::AgentCall;
 use tribune_api::cached::Retraction;
+use tribune_api::diagnosis::{DownServices, Finding, ServiceWatch};
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_core::saved_cache::CacheScope;
 use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion, recovery};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
+use tribune_state::Snapshot;
 
 use self::attempt::InProgress;
 pub(super) use self::edge::Sender;
@@ -103,6 +106,7 @@ struct Shell {
     answers: AnswerCache,
     memory: memory::Memory,
     fallback: fallback::Fallback,
+    services: ServiceWatch,
     /// The senders of the requests that the agent has not replied to.
     senders: BTreeMap<RequestId, Sender>,
     /// The HTTP requests among them, which may start again.
@@ -238,6 +242,13 @@ impl Host {
         Arc::clone(self.shell.view.get_or_insert_with(|| Arc::new(agent.view())))
     }
 
+    /// Examines the services in the state of this server, as its shell does every few seconds.
+    pub(super) fn diagnose_services(&mut self, state: &Snapshot) -> Vec<Finding> {
+        let Shell { services, now, .. } = &mut self.shell;
+        services.update(*now, &DownServices::find(state), &BTreeSet::new());
+        services.findings(*now, state)
+    }
+
     /// Returns the state of the server with the number `server`, for the oracles.
     fn after(&self, server: usize) -> After<'_> {
         let agent = self.agent().expect("an agent is up during its step");
@@ -278,6 +289,9 @@ impl World {
         }
         if disk.is_incomplete {
             agent.repair_log();
+        }
+        if self.plan.setup.saves_cache && !host.is_server {
+            agent.restore_cache(CacheScope::All, disk.cache.as_deref());
         }
         oracle.entropy.on_start(&mut oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
@@ -502,6 +516,10 @@ impl World {
         let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
         outputs.drain(..).for_each(|it| self.execute(n, it));
         self.outputs = outputs;
+        if let Some(job) = self.hosts[n].agent.as_mut().and_then(|it| it.poll_cache_job()) {
+            let bytes = job.encode(Vec::new());
+            self.start_task(n, Task::SaveCache(bytes));
+        }
         self.settle_memory(n);
         self.set_timer(n);
         if stops {

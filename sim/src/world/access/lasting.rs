@@ -1,7 +1,9 @@
 //! The [faults that only an operator ends](LastingFault), and the invariants about them.
 //!
 //! DG-1 and DG-2 do not know the fault. They compare the catalog with each agent, and each replica with its source, and
-//! expect exactly the differences in the findings of the servers.
+//! expect exactly the differences in the findings of the servers. They also expect the services without a healthy instance.
+
+mod services;
 
 use std::collections::BTreeSet;
 
@@ -48,6 +50,7 @@ impl World {
             LastingFault::FullQuota => self.fill_quota(host),
             LastingFault::ServiceToken => self.revoke_service_token(host, narrows),
             LastingFault::ReplicationToken => self.revoke_replication_token(narrows),
+            LastingFault::BrokenCheck => return self.break_check(host),
             LastingFault::UnusedToken => return self.revoke_unused_token(host, narrows),
         }
         self.await_diagnosis(MINUTE, None);
@@ -110,8 +113,24 @@ impl World {
     }
 
     fn revoke_unused_token(&mut self, host: usize, narrows: bool) {
+        if !std::mem::replace(&mut self.plan.setup.saves_cache, true) {
+            self.crash(host);
+            self.start(host);
+        }
         let tokens = [(); 2].map(|()| self.create_token(host));
         tokens.into_iter().for_each(|it| self.register(host, it));
+        let finds = |world: &mut Self, token| {
+            let response = world.ask(host, token, Get, "health/service/aged?stale", "");
+            response.status == 200 && !response.body.starts_with(b"[]")
+        };
+        let has_view = |world: &mut Self, token: Token| {
+            let views = world.hosts[host].agent().and_then(|it| it.view().local_views);
+            let digest = Some(token.secret().digest());
+            views.is_some_and(|it| it.iter().any(|it| it.0 == digest && !it.1.rows.is_empty()))
+        };
+        self.wait(MINUTE * 2, |world| {
+            tokens.iter().all(|it| finds(world, *it) && has_view(world, *it))
+        });
         self.revoke(host, tokens[1], narrows);
         self.run_until(self.now + Duration::from_secs(2));
         for server in 0..self.plan.servers {
@@ -124,6 +143,15 @@ impl World {
             works == [true, false],
             ("AC-12", "tokens in an outage"),
             || format!("the valid and the revoked token work: {works:?}"),
+        );
+        self.run_until(self.now + Duration::from_secs(2));
+        self.crash(host);
+        self.start(host);
+        let works = tokens.map(|it| finds(self, it));
+        self.access.checks.require(
+            works == [true, false],
+            ("VW-8", "lookups after a restart in an outage"),
+            || format!("the valid and the revoked token find the service: {works:?}"),
         );
     }
 
@@ -176,6 +204,7 @@ impl World {
 
     /// What is wrong, as the diagnosis should name it.
     fn problems(&mut self, named: &Problems) -> Problems {
+        let of_services = self.problems_of_services(named);
         let clocks: Vec<_> = (0..self.hosts.len()).map(|it| self.wall(it)).collect();
         let mut all = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
@@ -207,7 +236,7 @@ impl World {
         let lacks_rows = access.has_secondary() && !is_copy(access.newest(1), access.newest(0));
         all.extend(lacks_rows.then_some(("acl_replication_failed", DATACENTERS[0])));
         all.extend(access.replica_problem().map(|_| ("kv_replication_failed", DATACENTERS[0])));
-        all.into_iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect()
+        all.into_iter().map(|it| (it.0.to_owned(), it.1.to_owned())).chain(of_services).collect()
     }
 
     /// The findings of all servers, except the one that reports a past event.
@@ -218,6 +247,9 @@ impl World {
                 self.step(n, |world| world.hosts[n].submit(Sender::Operator, Call::Stats));
             }
             if let Some(Ok(Reply::Stats(stats))) = self.operator_reply.take() {
+                all.extend(
+                    stats.server.iter().flat_map(|it| self.hosts[n].diagnose_services(&it.state)),
+                );
                 all.extend(stats.findings.into_iter().filter(|it| it.kind != "copy_refused"));
             }
         }
@@ -301,8 +333,9 @@ impl World {
         path: &str,
         body: &str,
     ) -> Response {
-        let request =
-            Request::new(method, &format!("/v1/{path}"), "", body.to_owned().into()).to_owned("");
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let request = Request::new(method, &format!("/v1/{path}"), query, body.to_owned().into())
+            .to_owned("");
         let request = OwnedRequest {
             token: self.access.has_tokens().then(|| token.secret()),
             remote: Some(SCRIPT_ADDRESS),
@@ -336,7 +369,8 @@ impl World {
 
 fn policy(token: Token, access: &str) -> String {
     let rules = format!(
-        "acl = {access:?}\nkey_prefix \"\" {{ policy = {access:?} }}\nservice \"aged\" {{ policy = {access:?} }}\n"
+        "acl = {access:?}\nkey_prefix \"\" {{ policy = {access:?} }}\nservice \"aged\" {{ policy = {access:?} }}\n\
+         node_prefix \"\" {{ policy = \"read\" }}\n"
     );
     format!(r#"{{"Name":"aged-{}","Rules":{rules:?}}}"#, token.0)
 }

@@ -11,7 +11,7 @@ use tribune_api::http::Response;
 use tribune_api::plan::{self, Plan};
 use tribune_base::id::Index;
 use tribune_base::time::Instant;
-use tribune_core::request::{Action, Environment, Exchange, IncomingRequest, Requester, Task};
+use tribune_core::request::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester, Task};
 use tribune_core::rpc::{Recipient, Request};
 use tribune_core::{Answer, Input, RenderJob, Rendered, Reply, RequestId, Step, View};
 
@@ -52,8 +52,8 @@ impl Host {
     }
 
     /// Passes an input to an exchange, with the agent as it is now.
-    pub(super) fn with_environment<T>(&mut self, input: impl FnOnce(&Environment<'_>) -> T) -> T {
-        input(&Environment {
+    pub(super) fn with_snapshot<T>(&mut self, input: impl FnOnce(&AgentSnapshot<'_>) -> T) -> T {
+        input(&AgentSnapshot {
             view: &self.view(),
             now: self.shell.now,
             answers: &self.shell.answers,
@@ -111,7 +111,7 @@ impl World {
         };
         let it = InProgress {
             exchange: self.hosts[n]
-                .with_environment(|env| Exchange::new(incoming, route, requester, env)),
+                .with_snapshot(|snapshot| Exchange::new(incoming, route, requester, snapshot)),
             reservations: Vec::new(),
             deferred: None,
             start,
@@ -178,13 +178,17 @@ impl World {
                             return self.execute_task(n, sender, it, *task);
                         }
                         Err(error) => {
-                            host.with_environment(|env| it.exchange.on_reply(Err(error), env));
+                            host.with_snapshot(|snapshot| {
+                                it.exchange.on_reply(Err(error), snapshot);
+                            });
                         }
                     }
                 }
                 Action::Hold { mut answer, rank } => {
                     let held = host.shell.memory.hold(answer.first_piece_mut().len(), rank);
-                    host.with_environment(|env| it.exchange.on_held(answer, held.is_some(), env));
+                    host.with_snapshot(|snapshot| {
+                        it.exchange.on_held(answer, held.is_some(), snapshot);
+                    });
                     it.reservations.retain(Reservation::is_for_body);
                     it.reservations.extend(held);
                 }
@@ -208,7 +212,7 @@ impl World {
         let (view, id) = (self.hosts[n].view(), self.hosts[n].new_id(n));
         self.access.on_view(it.client(), &view, false);
         it.index = view.snapshot.index();
-        self.hosts[n].with_environment(|env| it.exchange.evaluate(env, &mut || id));
+        self.hosts[n].with_snapshot(|snapshot| it.exchange.evaluate(snapshot, &mut || id));
         it.rendered = Some((view, self.hosts[n].shell.now));
     }
 
@@ -260,7 +264,7 @@ impl World {
             Err(_) => false,
         };
         it.reservations.retain(|it| !it.is_for_task());
-        self.hosts[n].with_environment(|env| it.exchange.on_reply(result, env));
+        self.hosts[n].with_snapshot(|snapshot| it.exchange.on_reply(result, snapshot));
         self.drive(n, sender, it, Some(id));
     }
 

@@ -9,6 +9,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::config::{SEGMENT_META, Wan};
 use tribune_core::{Config, Encryption, PoolKind};
 use tribune_raft::{Configuration, Entry, Payload};
+use tribune_state::mass_failure;
 
 use super::Host;
 use crate::plan::{Mode, Plan};
@@ -44,6 +45,7 @@ pub(super) fn agent(host: &Host, plan: &Plan) -> Config {
         context: Arc::new(Context {
             kv_history: knobs.history.clone().map(|it| vec![it]),
             state_max: setup.quota.filter(|_| host.datacenter == 0).unwrap_or(context.state_max),
+            mass_failure: plan.breaks_check().then_some(MASS_FAILURE),
             ..context
         }),
         autopilot: tribune_state::Autopilot::default(),
@@ -125,6 +127,15 @@ pub(super) fn host_at(hosts: &[Host], address: SocketAddr) -> Option<usize> {
     let place = usize::from(last.checked_sub(1)?);
     hosts.iter().position(|it| (it.place, it.subnet) == (place, subnet))
 }
+
+/// The default settings.
+const MASS_FAILURE: mass_failure::Settings = mass_failure::Settings {
+    keeps: false,
+    percent: 50,
+    instances_min: 3,
+    window: Duration::from_secs(30),
+    duration: Duration::from_secs(300),
+};
 
 const SERVER_PORT: u16 = 8_300;
 const GOSSIP_PORT: u16 = 8_301;

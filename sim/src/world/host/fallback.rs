@@ -145,7 +145,7 @@ impl World {
         let host = &mut self.hosts[n];
         host.shell.fallback.lookups.remove(&id);
         if let Some((sender, mut it)) = host.resume(id) {
-            host.with_environment(|env| it.exchange.on_served(served, true, env));
+            host.with_snapshot(|snapshot| it.exchange.on_served(served, true, snapshot));
             self.drive(n, sender, it, Some(id));
         }
     }

@@ -22,6 +22,7 @@ pub(crate) enum Task {
     WriteSnapshot { last: LogId, offset: u64, data: Bytes },
     InstallSnapshot(SnapshotMeta),
     SaveFiles { seq: ChangeSeq, writes: Vec<(String, Option<Bytes>)> },
+    SaveCache(Bytes),
     RunCheck(RunId),
 }
 
@@ -31,7 +32,9 @@ impl World {
         let max = match task {
             Task::Render { .. } => knobs.render_max,
             Task::SaveSnapshot { .. } | Task::InstallSnapshot(_) => knobs.disk_max * 4,
-            Task::ReadSnapshot { .. } | Task::SaveFiles { .. } => knobs.disk_max,
+            Task::ReadSnapshot { .. } | Task::SaveFiles { .. } | Task::SaveCache(_) => {
+                knobs.disk_max
+            }
             // Writes take no time, which keeps them in order.
             Task::WriteSnapshot { .. } => Duration::ZERO,
             Task::RunCheck(_) => CHECK_MAX,
@@ -75,6 +78,13 @@ impl World {
             Task::SaveFiles { seq, writes } => {
                 self.disks[n].save_files(self.now, writes);
                 Input::Saved(seq)
+            }
+            Task::SaveCache(bytes) => {
+                let len = self.disks[n].cache.insert(bytes).len();
+                return self.step(n, |world| {
+                    let (agent, now) = world.hosts[n].stepping();
+                    agent.on_cache_saved(now, Ok(len));
+                });
             }
             Task::RunCheck(run) => Input::Checked { run, outcome: self.check_outcome(n) },
         };

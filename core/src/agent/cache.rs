@@ -49,7 +49,9 @@ impl Agent {
             let nearby = (&self.membership, self.local.services());
             self.lookups.restore(&mut self.cx, nearby, confirmation, subjects);
         }
-        tokens.iter().for_each(|it| self.tokens.add_to_watch(it.token));
+        for saved in &tokens {
+            self.tokens.add_to_watch(saved.token);
+        }
         self.saving.tokens = tokens;
         self.review_restored_tokens();
         answers

@@ -40,8 +40,12 @@ pub(crate) fn tiers<'a>(
     let usable = || instances.usable.iter().filter(|it| it.is_passing || !target.only_passing);
     let shares = caller.and_then(|caller| {
         let mut zones = Zones::new(caller);
-        instances.localities.iter().for_each(|it| zones.add(it, 0.0));
-        usable().for_each(|it| zones.add(&it.locality, it.weight.into()));
+        for locality in &instances.localities {
+            zones.add(locality, 0.0);
+        }
+        for instance in usable() {
+            zones.add(&instance.locality, instance.weight.into());
+        }
         zones.shares()
     });
     let (mut near, mut far) = (Vec::new(), Vec::new());

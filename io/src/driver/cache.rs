@@ -15,10 +15,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Makes a client agent save its cache, and restores what the `file` has. Call this before [`run`](Self::run).
     pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) {
         let answers = self.agent.restore_cache(scope, file);
-        let at = (&self.agent.view(), self.clock.now());
+        let (view, now) = (self.agent.view(), self.clock.now());
         let messages = self.messages();
         let on_change = move |it| _ = messages.send(ToAgent::AnswersChanged(it));
-        self.handle.shared().edge.restore_answers(answers, at, on_change);
+        self.handle.shared().edge.restore_answers(answers, &view, now, on_change);
     }
 
     /// Starts a save, if one is due.

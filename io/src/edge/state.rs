@@ -74,7 +74,8 @@ impl EdgeState {
     pub(crate) fn restore_answers(
         &self,
         answers: Vec<SavedAnswer>,
-        (view, now): (&View, Instant),
+        view: &View,
+        now: Instant,
         on_change: impl Fn(CacheChange) + Send + Sync + 'static,
     ) {
         self.dns_fallback.change(|it| it.restore(answers, view, now));

@@ -151,7 +151,9 @@ mod tests {
     /// The part of the caller's calls that each of `weights` gets.
     fn shares(caller: &Locality, weights: &[(Locality, f64)]) -> Vec<f64> {
         let mut zones = Zones::new(caller);
-        weights.iter().for_each(|(locality, weight)| zones.add(locality, *weight));
+        for (locality, weight) in weights {
+            zones.add(locality, *weight);
+        }
         let shares = zones.shares().unwrap();
         weights.iter().map(|(locality, weight)| shares.per_weight(locality) * weight).collect()
     }

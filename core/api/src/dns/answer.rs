@@ -189,7 +189,7 @@ fn below(
         Lookup::Apex | Lookup::Inner => true,
         Lookup::Location { .. } if !matches!(question.kind, RecordKind::Srv) => false,
         Lookup::Service { name: service, tag } | Lookup::Location { name: service, tag } => {
-            of_service(zone, question, name, (service, tag), rng, answer)
+            of_service(zone, question, name, service, tag, rng, answer)
         }
         Lookup::Mesh(service, route) => {
             let mut candidates =
@@ -215,7 +215,8 @@ fn of_service<'a>(
     zone: &Zone<'a>,
     question: &Question<'_>,
     name: &str,
-    wanted @ (service, tag): (&str, Option<&'a str>),
+    service: &str,
+    tag: Option<&'a str>,
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
@@ -224,7 +225,7 @@ fn of_service<'a>(
     if let Some(caller) = &config.locality
         && snapshot.lookup_policy(service).prefers_zone
     {
-        let near = &mut lookup::draw_weighted(zone, wanted, kind, Some(caller), rng.draw());
+        let near = &mut lookup::draw_weighted(zone, service, tag, kind, Some(caller), rng.draw());
         of_candidates(zone, question, name, near, ttl, rng, answer);
         // The zone may have only instances of another address family, or only such that the token may not see.
         if !answer.answers.is_empty() {
@@ -235,7 +236,7 @@ fn of_service<'a>(
         if kind == RecordKind::Srv || snapshot.has_equal_weights(service) {
             &mut lookup::usable(snapshot.draw_statuses(service, rng.draw()), snapshot, config, tag)
         } else {
-            &mut lookup::draw_weighted(zone, wanted, kind, None, rng.draw())
+            &mut lookup::draw_weighted(zone, service, tag, kind, None, rng.draw())
         };
     of_candidates(zone, question, name, candidates, ttl, rng, answer)
 }

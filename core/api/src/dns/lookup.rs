@@ -66,7 +66,8 @@ pub(super) fn usable<'a>(
 /// With a `caller`, the order also follows the shares of the zones, and zones without a share are left out.
 pub(super) fn draw_weighted<'a>(
     zone: &Zone<'a>,
-    (service, tag): (&str, Option<&'a str>),
+    service: &str,
+    tag: Option<&'a str>,
     kind: RecordKind,
     caller: Option<&Locality>,
     seed: u64,

@@ -12,7 +12,7 @@ from typing import NamedTuple, NoReturn
 
 from harness.load import build_generator
 from harness.plan import DNSPERF, OLD, SYSTEMS, TRIBUNE, Plan, Program, say
-from suites import client, fleet, growth, secure, side_by_side, storm, writers
+from suites import client, fleet, growth, saved_cache, secure, side_by_side, storm, writers
 
 
 class Section(NamedTuple):
@@ -31,6 +31,7 @@ SECTIONS = {
     ),
     "client": Section("Through a client agent", ["client"], client.run, has_peers=True),
     "secure": Section("A secure cluster", ["secure"], secure.run),
+    "saved-cache": Section("Saving the cache", ["saved-cache"], saved_cache.run),
     "fleet": Section("A fleet", ["fleet"], fleet.run),
     "writers": Section("Writers beside watchers", ["writers"], writers.run, has_peers=True),
     "growth": Section("Growth", list(growth.SUITES), growth.run),

@@ -63,9 +63,10 @@ def start_secure(lab: Lab) -> tuple[list[Agent], Agent]:
     return servers, join_secure(first)
 
 
-def join_secure(first: Agent, *role: str) -> Agent:
+def join_secure(first: Agent, /, *role: str, **settings: Json) -> Agent:
     token = command(first, "join-token", "create", *role).output().strip()
-    agent = Agent(first.lab, next(HOSTS), f"-join-token={token}", *role, retry_join=[first.host])
+    settings |= {"retry_join": [first.host]}
+    agent = Agent(first.lab, next(HOSTS), f"-join-token={token}", *role, **settings)
     agent.log_in(first.token)
     return agent
 

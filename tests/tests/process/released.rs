@@ -7,12 +7,14 @@
 mod record;
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use regex::bytes::Regex;
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually, root};
 use tribune_tests::child::clean_command;
+use tribune_tests::dns::{addresses, question};
 
 #[test]
 fn the_data_directory_of_format_0_is_converted() {
@@ -58,6 +60,21 @@ fn the_data_and_the_backup_of_format_4_open() {
     let check = &server.get("/v1/health/node/log-monitor").json()[0];
     assert_eq!(check["Definition"]["SessionName"], "log");
     assert_eq!(check["Status"], "critical", "a backup has no sessions");
+}
+
+/// The archive has the data directory of a client agent that was killed. Its last answer for a prepared query has expired.
+#[test]
+fn the_saved_cache_of_version_1_opens() {
+    let settings = r#"-hcl=cache { persist = "all" } dns_config { max_stale = "876000h" }"#;
+    let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1", settings]);
+    tar(&client, "-xzf", "cache-1", &[]);
+    client.spawn();
+    eventually("the agent listens", || client.try_call("GET", "/v1/agent/self", b"").is_ok());
+    assert_eq!(client.get("/v1/kv/colour?stale&raw").text(), "blue", "{}", client.log());
+    // The only instance is critical, and its service fails open.
+    for name in ["web.service.consul", "far.node.consul"] {
+        assert_eq!(addresses(&client.dns(&question(name))), [Ipv4Addr::new(10, 0, 0, 1)], "{name}");
+    }
 }
 
 #[test]

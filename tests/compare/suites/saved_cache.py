@@ -1,0 +1,73 @@
+"""What it costs DNS when a client agent of three secure servers saves a full cache."""
+
+import itertools
+import time
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+
+from harness.agent import Agent
+from harness.cluster import join_secure, start_secure
+from harness.data import host, ten_services
+from harness.load import create_instances, dns_load
+from harness.plan import DNSPERF, TRIBUNE, Plan
+from harness.process import Lab
+from harness.tables import cell, print_table, short
+from harness.turns import Figures, Rows, take_turns
+
+SCOPES = ("off", "discovery")
+GROUPS, INSTANCES = 180, 20
+"""With ten services in each group and those of the generator, the cache is almost full."""
+
+
+def prepare(lab: Lab) -> Rows:
+    if not DNSPERF.path:
+        return {}
+    [server, *_], unused = start_secure(lab)
+    unused.stop()
+    create_instances(server, 2_000)
+    groups = lab.plan.scaled(GROUPS)
+    server.transact(host(it, ten_services(it % groups)) for it in range(groups * INSTANCES))
+    clients = {}
+    for scope in SCOPES:
+        acl = {"tokens": {"dns": server.token}}
+        clients[scope] = join_secure(server, cache={"persist": scope}, acl=acl)
+        for name in itertools.chain.from_iterable(map(ten_services, range(groups))):
+            clients[scope].dig(f"{name}.service.consul")
+    nodes = itertools.cycle(range(groups * INSTANCES))
+    return {"dns": partial(measure, clients, nodes)}
+
+
+def measure(clients: dict[str, Agent], nodes: Iterator[int]) -> Figures:
+    figures = {}
+    for scope, client in clients.items():
+        with ThreadPoolExecutor(1) as pool:
+            load = pool.submit(dns_load, client, "A")
+            figures[f"{scope}-longest"] = longest_lookup_ms(client, nodes, load)
+            figures[f"{scope}-rate"] = load.result()["rate"]
+    figures["file"] = (clients["discovery"].data / "cache/lookups").stat().st_size / 2**20
+    return figures
+
+
+def longest_lookup_ms(client: Agent, nodes: Iterator[int], load: Future[Figures]) -> float:
+    """Also asks for a new name each second, so that the agent saves as often as it ever does."""
+    longest, next_name = 0.0, 0.0
+    while not load.done():
+        if next_name <= time.monotonic():
+            client.dig(f"host-{next(nodes)}.node.consul")
+            next_name = time.monotonic() + 1
+        start = time.monotonic()
+        client.get("/v1/health/service/app-0?stale")
+        longest = max(longest, time.monotonic() - start)
+        time.sleep(0.005)
+    return longest * 1e3
+
+
+def run(plan: Plan) -> None:
+    results = take_turns(plan, {"saved-cache": prepare}, plan.among((TRIBUNE,)))
+    median = partial(results.median, TRIBUNE, "saved-cache.dns")
+    rows = (
+        [f"`{it}`", cell(median(f"{it}-rate")), cell(median(f"{it}-longest"), short, "ms")]
+        for it in SCOPES
+    )
+    print_table(["`cache.persist`", "DNS per second", "Longest lookup over HTTP"], rows)

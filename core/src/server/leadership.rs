@@ -22,7 +22,8 @@ use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
 use tribune_state::{
-    Autopilot as Settings, Entry, Format, Permit, autopilot as settings, history, kv_history, mesh,
+    Autopilot as Settings, Entry, Format, Permit, autopilot as settings, history, kv_history,
+    mass_failure, mesh,
 };
 
 use self::configuration::ServerChanges;
@@ -62,8 +63,8 @@ pub(crate) struct Leadership {
     replication: KvReplication,
     /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
-    /// The configured entries that this leader has not yet proposed.
-    entries: Vec<mesh::ConfigEntry>,
+    /// The settings that this leader has not yet been able to propose.
+    settings: Vec<Entry>,
 }
 
 /// The components that the duties use.
@@ -146,7 +147,7 @@ impl Leadership {
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
             leaving: BTreeMap::new(),
-            entries: cx.config().context.config_entries.clone(),
+            settings: Vec::new(),
         }
     }
 
@@ -154,37 +155,33 @@ impl Leadership {
     pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
         self.acl.configure(leader);
         self.catalog.begin(leader);
-        Health::begin(leader);
-        self.create_entries(leader);
-        let settings = leader.cx.config().autopilot.clone();
-        let (_, row) = leader.replica.view().all().autopilot();
-        if row.is_none() && settings != Settings::default() {
-            let command = settings::Command::Set { settings, cas: Some(Index(0)) };
-            // This fails only if the server no longer leads. The next leader then stores its own.
-            _ = leader.propose(command);
+        let (config, state) = (leader.cx.config(), leader.replica.view());
+        let context = &config.context;
+        if context.mass_failure != state.mass_failure_settings() {
+            self.settings.push(mass_failure::Command::Configure(context.mass_failure).into());
         }
-        let config = leader.cx.config();
+        for entry in context.config_entries.clone() {
+            let command = mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) };
+            self.settings.push(command.into());
+        }
+        if state.all().autopilot().1.is_none() && config.autopilot != Settings::default() {
+            let (settings, cas) = (config.autopilot.clone(), Some(Index(0)));
+            self.settings.push(settings::Command::Set { settings, cas }.into());
+        }
         let (node, term) = (config.name.clone(), leader.consensus.raft().term());
-        let health_max = config.context.health_history_max;
-        // This fails only if the server no longer leads. The history then lacks this leader.
-        _ = leader.propose(history::Command::Lead { node, term, health_max });
-        if let Some(rules) = leader.cx.config().context.kv_history.clone() {
-            // This fails only if the server no longer leads. The next leader then stores its own.
-            _ = leader.propose(kv_history::Command::Configure(rules));
+        let health_max = context.health_history_max;
+        self.settings.push(history::Command::Lead { node, term, health_max }.into());
+        if let Some(rules) = context.kv_history.clone() {
+            self.settings.push(kv_history::Command::Configure(rules).into());
         }
+        self.propose_settings(leader);
     }
 
-    /// Creates the configured entries unless they exist. One in a new format waits until all servers support that.
-    fn create_entries(&mut self, leader: &mut LeaderContext<'_>) {
-        if self.entries.is_empty() {
-            return;
-        }
-        let usable = leader.usable_format();
-        for entry in self.entries.extract_if(.., |it| it.format() <= usable) {
-            // This fails only if the server no longer leads. The next leader then stores its own.
-            _ = leader
-                .propose(mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) });
-        }
+    /// A setting waits while too many entries are uncommitted, or until all servers support its format.
+    fn propose_settings(&mut self, leader: &mut LeaderContext<'_>) {
+        self.settings.retain(|it| {
+            leader.usable_format() < it.format() || leader.propose(it.clone()).is_err()
+        });
     }
 
     /// Executes the duties that are due.
@@ -194,7 +191,7 @@ impl Leadership {
         self.tombstones.handle_timeout(leader);
         if self.autopilot.poll_timeout() <= leader.cx.now() {
             self.run_autopilot(leader);
-            self.create_entries(leader);
+            self.propose_settings(leader);
         }
         self.catalog.handle_timeout(leader);
         self.acl.advance(leader);

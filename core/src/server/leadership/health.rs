@@ -6,7 +6,7 @@ use tribune_base::id::Term;
 use tribune_base::time::Instant;
 use tribune_local::external::ExternalChecks;
 use tribune_local::{CheckOutcome, RunId};
-use tribune_state::mass_failure::{Command, Watch};
+use tribune_state::mass_failure::Watch;
 
 use super::LeaderContext;
 use crate::cx::Cx;
@@ -28,15 +28,6 @@ impl Health {
         let external =
             config.external_checks.then(|| ExternalChecks::new(config.clone(), term.0, cx.now()));
         Self { external, reported: BTreeSet::new(), watch: Watch::default() }
-    }
-
-    /// Stores this leader's settings for mass failures.
-    pub(super) fn begin(leader: &mut LeaderContext<'_>) {
-        let settings = leader.cx.config().context.mass_failure;
-        if settings != leader.replica.view().mass_failure_settings() {
-            // This fails only if the server no longer leads. The next leader then stores its own.
-            _ = leader.propose(Command::Configure(settings));
-        }
     }
 
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {

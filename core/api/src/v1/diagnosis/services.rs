@@ -40,16 +40,23 @@ pub struct DownServices<'a> {
 
 /// Knows for how long each service has been unusable. Cloning takes constant time.
 #[derive(Clone, Debug, Default)]
-pub struct ServiceWatch(Tree<Name, Outage>);
+pub struct ServiceWatch {
+    outages: Tree<Name, Outage>,
+    /// When each mass failure was first seen.
+    mass_failures: Tree<Name, Instant>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Outage {
-    /// From then on, it is longer than a deployment takes.
-    due: Instant,
-    /// When the service was last seen down, or was looked up without having instances.
-    confirmed: Instant,
-    /// Without instances, the service is forgotten then.
-    expires: Instant,
+    /// Grows while the service is down or missed, and shrinks while it is absent and no client needs it. So a crash loop adds
+    /// up, and a job that runs now and then does not.
+    length: Duration,
+    /// That length is up to date until this time.
+    counted: Instant,
+    /// Until then, clients count as needing the service.
+    needed: Instant,
+    /// Whether it has lasted longer than a deployment takes.
+    is_due: bool,
 }
 
 /// What clients can get of a service.
@@ -92,43 +99,55 @@ impl ServiceWatch {
     pub fn update(&mut self, now: Instant, down: &DownServices<'_>, missed: &BTreeSet<Name>) {
         let rows = down.state.all();
         for (name, grace) in &down.grace {
-            self.confirm(now, name, *grace, SEEN_MEMORY);
+            self.extend(now, name, *grace, Instant::START);
         }
         for name in missed.iter().filter(|it| has_lost_all_instances(down.state, it)) {
-            self.confirm(now, name, START_MAX, LOOKUP_MEMORY);
+            self.extend(now, name, START_MAX, now + LOOKUP_MEMORY);
         }
-        for (name, outage) in self.0.clone().iter() {
-            let is_over = match availability(rows, name) {
-                Availability::AsIntended => true,
-                Availability::Down => false,
-                Availability::NoInstances => outage.expires <= now,
-            };
-            if is_over {
-                self.0.remove(name);
+        for (name, outage) in self.outages.clone().iter() {
+            match availability(rows, name) {
+                Availability::AsIntended => _ = self.outages.remove(name),
+                Availability::NoInstances if outage.needed <= now => {
+                    self.shorten(now, name, *outage);
+                }
+                Availability::NoInstances | Availability::Down => {}
             }
         }
+        let with_start =
+            |name: &str| (name.into(), self.mass_failures.get(name).copied().unwrap_or(now));
+        self.mass_failures = rows.mass_failure_names().map(with_start).collect();
     }
 
-    fn confirm(&mut self, now: Instant, name: &Name, grace: Duration, memory: Duration) {
-        let mut outage = Outage { due: now + grace, confirmed: now, expires: now + memory };
-        if let Some(old) = self.0.get(name) {
-            outage.due = outage.due.min(old.due);
-            outage.expires = outage.expires.max(old.expires);
+    fn extend(&mut self, now: Instant, name: &Name, grace: Duration, needed: Instant) {
+        let new = Outage { length: Duration::ZERO, counted: now, needed, is_due: false };
+        let old = self.outages.get(name).copied().unwrap_or(new);
+        let length = old.length + now.since(old.counted);
+        let (needed, is_due) = (needed.max(old.needed), old.is_due || grace <= length);
+        self.outages.insert(name.clone(), Outage { length, counted: now, needed, is_due });
+    }
+
+    fn shorten(&mut self, now: Instant, name: &Name, old: Outage) {
+        let length = if old.is_due { old.length.min(SEEN_MEMORY) } else { old.length };
+        let length = length.saturating_sub(now.since(old.counted));
+        if length.is_zero() {
+            self.outages.remove(name);
+        } else {
+            self.outages.insert(name.clone(), Outage { length, counted: now, ..old });
         }
-        self.0.insert(name.clone(), outage);
     }
 
     /// The findings `service_down` and `mass_failure`.
     pub fn findings(&self, now: Instant, state: &Snapshot) -> Vec<Finding> {
         let rows = state.all();
-        let is_due = |name: &str, outage: &Outage| match availability(rows, name) {
-            Availability::AsIntended => false,
-            Availability::Down => outage.due <= now && !bug!(C07),
-            Availability::NoInstances => outage.due <= outage.confirmed,
-        };
-        let down = self.0.iter().filter(|(name, outage)| is_due(name, outage));
-        let down: Vec<&str> = down.map(|it| &**it.0).collect();
-        let mass_failures: Vec<_> = rows.mass_failure_names().collect();
+        let mut down = Vec::new();
+        for (name, outage) in self.outages.iter() {
+            if outage.is_due && availability(rows, name) != Availability::AsIntended && !bug!(C07) {
+                down.push(&**name);
+            }
+        }
+        let has_lasted =
+            |name: &&str| self.mass_failures.get(*name).is_some_and(|it| *it + RESTART_MAX <= now);
+        let mass_failures: Vec<_> = rows.mass_failure_names().filter(has_lasted).collect();
         let mut findings = Vec::new();
         findings.extend(down.iter().take(FINDINGS_MAX).map(|it| service_down(rows, it)));
         findings.extend(rest(SERVICE_DOWN, &down, "have no healthy instance either"));
@@ -154,10 +173,11 @@ impl Finding {
         if !self.is_about_service() || reads_service && permissions.reads_all(&[Resource::Node]) {
             return self;
         }
-        let subject = if self.subject.is_empty() { "further services" } else { &self.subject };
-        let problem = format!("Most or all instances of {subject} have failed.");
+        let subject = if reads_service { &self.subject } else { "" };
+        let name = if subject.is_empty() { "a service" } else { subject };
+        let problem = format!("Most or all instances of {name} have failed.");
         let advice = "To see the cause, use a token that may read the service and all nodes.";
-        self.severity.finding(&self.kind, &self.subject, problem, advice)
+        self.severity.finding(&self.kind, subject, problem, advice)
     }
 }
 
@@ -198,7 +218,7 @@ fn service_down(rows: Reader<'_>, name: &str) -> Finding {
             "The service {name} has lost all its instances, and clients may still need it."
         );
         let advice = "Start its instances, or check why they were deregistered: the page of the service has its history. \
-                      If it is meant to be gone, stop the clients that look it up.";
+                      If it is meant to be gone, this notice ends when no client looks it up.";
         return Notice.finding(SERVICE_DOWN, name, problem, advice);
     };
     let problem = format!(

@@ -1,6 +1,7 @@
 use tribune_base::id::Index;
 use tribune_state::Status::{Critical, Passing};
 use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH};
+use tribune_state::mass_failure::{self, Settings};
 use tribune_state::{Check, Command, Deregistration, Registration, Service, Store};
 
 use super::*;
@@ -88,7 +89,8 @@ fn a_failed_service_is_named_with_its_most_common_output_until_one_instance_pass
         finding.problem,
         format!("The service web has no healthy instance. {cause} Clients get no instance.")
     );
-    assert!(!finding.clone().shown_to(Permissions::none()).problem.contains("refused"));
+    let hidden = format!("{:?}", finding.clone().shown_to(Permissions::none()));
+    assert!(!hidden.contains("refused") && !hidden.contains("web"), "{hidden}");
     server.set("1", Passing);
     assert_eq!(server.findings(), []);
 }
@@ -113,16 +115,49 @@ fn deployments_batch_jobs_and_maintenance_give_no_finding() {
 }
 
 #[test]
+fn a_job_that_fails_briefly_at_each_run_gives_no_finding() {
+    for first in [Passing, Critical] {
+        let mut server = Server::default();
+        for _ in 0..30 {
+            server.set("1", first);
+            server.set("1", Critical);
+            assert_eq!(server.run(10), 0);
+            server.remove("1");
+            assert_eq!(server.run(10), 0);
+        }
+    }
+}
+
+#[test]
+fn instances_that_stop_before_their_successors_start_give_no_finding() {
+    let mut server = Server::with_healthy_instances();
+    let (window, duration) = (Duration::from_secs(30), Duration::from_secs(300));
+    let settings = Settings { keeps: false, percent: 50, instances_min: 3, window, duration };
+    server.apply(mass_failure::Command::Configure(Some(settings)));
+    server.set("123", Critical);
+    assert_eq!(server.run(10), 0);
+    server.remove("123");
+    server.set("456", Critical);
+    assert_eq!(server.run(40), 0);
+
+    server.set("456", Passing);
+    server.run(5);
+    server.set("456", Critical);
+    assert_eq!(server.run(20), 10);
+    assert!(server.findings().iter().map(|it| &it.kind).eq([SERVICE_DOWN, MASS_FAILURE]));
+}
+
+#[test]
 fn new_instances_that_never_pass_are_named_also_if_they_keep_restarting() {
     let mut server = Server::with_healthy_instances();
-    let mut seconds = 0;
-    for _ in 0..6 {
+    let mut seconds = [0; 12];
+    for with_finding in &mut seconds {
         server.remove("123");
-        seconds += server.run(5);
+        *with_finding += server.run(5);
         server.set("123", Critical);
-        seconds += server.run(15);
+        *with_finding += server.run(15);
     }
-    assert_eq!(seconds, 55);
+    assert_eq!(seconds, [0, 0, 0, 0, 0, 5, 20, 20, 20, 20, 20, 20]);
     assert!(server.findings()[0].advice.contains("the last deployment"));
 }
 

@@ -1,13 +1,12 @@
 //! A client agent's part in the [saved cache](crate::saved_cache).
 
-use tribune_api::diagnosis::Severity;
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::time::Instant;
 
 use super::Agent;
 use crate::client::saved_cache::{
     self, CacheChange, CacheJob, CacheScope, Contents, PATH, SavedAnswer, SavedToken, Schedule,
 };
-use crate::cx::Cx;
 use crate::event::Event;
 
 /// The state of the file.
@@ -19,6 +18,8 @@ pub(super) struct Saving {
     tokens: Vec<SavedToken>,
     /// Whether the servers have described the token for DNS. Until then, its answers are not saved.
     knows_dns_token: bool,
+    /// Why the last save has failed.
+    error: Option<String>,
 }
 
 impl Agent {
@@ -34,12 +35,9 @@ impl Agent {
             Err(reason) => {
                 let problem =
                     format!("The file {PATH} in the data directory {reason}, and is ignored.");
-                warn(
-                    &mut self.cx,
-                    "file_damaged",
-                    problem,
-                    "The agent fills its cache again from its servers.",
-                );
+                let advice = "The agent fills its cache again from its servers.";
+                let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
+                self.cx.event(Event::Found(Box::new(finding)));
                 return Vec::new();
             }
         };
@@ -86,14 +84,18 @@ impl Agent {
     /// A [`CacheJob`] has ended, with the length of the file or with an error.
     pub fn on_cache_saved(&mut self, now: Instant, result: Result<usize, String>) {
         self.cx.advance(now);
-        if self.saving.schedule.end(now, result.as_ref().ok().copied())
-            && let Err(error) = result
-        {
-            let problem =
-                format!("The file {PATH} in the data directory cannot be written: {error}.");
-            let advice = "Check the disk. After a restart without servers, the agent may not know its names.";
-            warn(&mut self.cx, "cache_unsaved", problem, advice);
-        }
+        self.saving.schedule.end(now, result.as_ref().ok().copied());
+        self.saving.error = result.err();
+    }
+
+    /// That the last save has failed.
+    pub(super) fn cache_finding(&self) -> Option<Finding> {
+        let (node, error) = (&self.cx.config().name, self.saving.error.as_ref()?);
+        let problem =
+            format!("{node} cannot write the file {PATH} in its data directory: {error}.");
+        let advice =
+            "Check the disk. After a restart without servers, the agent may not know its names.";
+        Some(Severity::Warning.finding("cache_unsaved", node, problem, advice))
     }
 
     /// Drops the restored answers of a token that has expired, or has other permissions than before the restart.
@@ -134,8 +136,4 @@ impl Agent {
             has_revocation: saving.schedule.begin() == CacheChange::Revocation,
         }
     }
-}
-
-fn warn(cx: &mut Cx, kind: &str, problem: String, advice: &str) {
-    cx.event(Event::Found(Box::new(Severity::Warning.finding(kind, PATH, problem, advice))));
 }

@@ -11,6 +11,7 @@ impl Agent {
     /// The reply to [`Call::Stats`](crate::Call::Stats).
     pub(super) fn stats(&mut self) -> Reply {
         let mut findings = self.refusals();
+        findings.extend(self.cache_finding());
         let Self { cx, membership, local, server, news, .. } = self;
         findings.extend(self.home.findings(cx, membership));
         findings.extend(self.copies.finding(cx.now()));

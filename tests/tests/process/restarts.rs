@@ -124,6 +124,24 @@ fn a_truncated_cache_gives_a_warning_and_a_normal_start() {
     wait_until_saved(&all, "another");
 }
 
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_cache_that_cannot_be_replaced_is_reported_and_not_restored() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    let obstacle = cache_file(&all.client).with_extension("tmp");
+    eventually("no save is in progress", || fs::create_dir(&obstacle).is_ok());
+    register(&all, "another");
+    eventually("the diagnosis reports it", || {
+        resolve(&all.client, "another.service");
+        all.client.get("/v1/operator/diagnose").text().contains("cache_unsaved")
+    });
+    all.servers.iter_mut().for_each(Agent::kill);
+    restart(&mut all.client);
+    assert!(file_has(&all.client, "marker"));
+    assert_eq!(resolve(&all.client, "web.service").0, SERVFAIL);
+}
+
 /// The value of a setting in the unit of the package.
 fn unit_setting(name: &str) -> String {
     let unit = fs::read_to_string(root().join("server/packaging/tribune.service")).unwrap();

@@ -214,6 +214,18 @@ mod tests {
         last
     }
 
+    /// The saved cache has these texts, so other ones would make a new release miss its answers.
+    #[test]
+    fn the_meaning_of_a_name_keeps_its_text() {
+        let of = |name| {
+            let (kind, query_source) = (RecordKind::A, &Default::default());
+            let question = Question { name, kind, answers_max: 3, query_source, found: None };
+            meaning(&question, &Config::new("dc1")).0
+        };
+        assert_eq!(of("Q.query.consul"), r#"dc1 PreparedQuery("q")"#);
+        assert_eq!(of("a.web.service.dc2.consul"), r#"dc2 Service { name: "web", tag: None }"#);
+    }
+
     #[test]
     fn failing_servers_are_asked_once_a_second_until_they_answer() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));

@@ -47,11 +47,10 @@ impl Schedule {
         *self.saving.insert(self.unsaved.take().unwrap_or(CacheChange::Rows))
     }
 
-    /// It has ended, with a file of this length or with a failure. Returns whether that is the first failure in a row.
-    pub(crate) fn end(&mut self, now: Instant, len: Option<usize>) -> bool {
-        let had_failed = std::mem::replace(&mut self.has_failed, len.is_none());
+    /// It has ended, with a file of this length or with a failure.
+    pub(crate) fn end(&mut self, now: Instant, len: Option<usize>) {
+        self.has_failed = len.is_none();
         (self.saving, self.last) = (None, Some((now, len.unwrap_or(0))));
-        self.has_failed && !had_failed
     }
 
     /// Whether the agent has anything to save when it stops.

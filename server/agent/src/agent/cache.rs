@@ -1,5 +1,6 @@
 //! Reads the [saved cache](saved_cache) of a client agent.
 
+use std::path::Path;
 use std::{fs, io};
 
 use tracing::warn;
@@ -25,14 +26,22 @@ impl SavedCache {
             }
             return None;
         }
-        let file = match fs::read(&path) {
+        let file = match read_replaceable(&path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                warn!(%error, "cannot read {}, so the cache begins empty", path.display());
+                warn!(%error, "cannot read and replace {}, so the cache begins empty", path.display());
                 None
             }
         };
         Some(Self { scope, file })
     }
+}
+
+/// A file that cannot be replaced may have missed a revocation. Only a rename shows whether it can.
+fn read_replaceable(path: &Path) -> io::Result<Vec<u8>> {
+    let other = path.with_extension("tmp");
+    fs::rename(path, &other)?;
+    fs::rename(&other, path)?;
+    fs::read(path)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_api::http::Method::{Delete, Get, Put};
+use tribune_state::catalog::SERF_HEALTH;
 use tribune_state::{Snapshot, Status};
 
 use super::{MINUTE, Problems};
@@ -12,6 +13,12 @@ use crate::world::access::request::Token;
 
 impl World {
     pub(super) fn break_check(&mut self, host: usize) {
+        // A check that a user has added to the node would decide about the instances too.
+        let state = self.access.newest(self.hosts[host].datacenter);
+        let checks = state.all().node_checks(&self.hosts[host].name).1;
+        if checks.iter().any(|it| it.is_of_node() && it.id != SERF_HEALTH) {
+            return;
+        }
         for port in 1..=INSTANCES {
             let check = r#"{"TTL":"24h","Status":"passing"}"#;
             let body = format!(

@@ -9,7 +9,7 @@ from functools import partial
 from harness.agent import Agent
 from harness.cluster import join_secure, start_secure
 from harness.data import host, ten_services
-from harness.load import create_instances, dns_load
+from harness.load import SERVICES, dns_load
 from harness.plan import DNSPERF, TRIBUNE, Plan
 from harness.process import Lab
 from harness.tables import cell, print_table, short
@@ -17,7 +17,7 @@ from harness.turns import Figures, Rows, take_turns
 
 SCOPES = ("off", "discovery")
 GROUPS, INSTANCES = 180, 20
-"""With ten services in each group and those of the generator, the cache is almost full."""
+"""With ten services in each group, the cache is full."""
 
 
 def prepare(lab: Lab) -> Rows:
@@ -25,14 +25,16 @@ def prepare(lab: Lab) -> Rows:
         return {}
     [server, *_], unused = start_secure(lab)
     unused.stop()
-    create_instances(server, 2_000)
+    server.transact(host(it, [f"svc-{it % SERVICES}"]) for it in range(SERVICES * INSTANCES))
     groups = lab.plan.scaled(GROUPS)
     server.transact(host(it, ten_services(it % groups)) for it in range(groups * INSTANCES))
+    # The generator's names come first, so that they find room.
+    names = [f"svc-{it}" for it in range(SERVICES)] + [f"app-{it}" for it in range(10 * groups)]
     clients = {}
     for scope in SCOPES:
         acl = {"tokens": {"dns": server.token}}
         clients[scope] = join_secure(server, cache={"persist": scope}, acl=acl)
-        for name in itertools.chain.from_iterable(map(ten_services, range(groups))):
+        for name in names:
             clients[scope].dig(f"{name}.service.consul")
     nodes = itertools.cycle(range(groups * INSTANCES))
     return {"dns": partial(measure, clients, nodes)}

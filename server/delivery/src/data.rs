@@ -56,8 +56,8 @@ impl Answer {
     /// failed instances.
     pub(crate) fn depends_on_keeping(&self) -> bool {
         let instances = rows::items(&self.value);
-        let passes = |it: &Value| rows::text(it, "Status") == "passing";
-        !self.kept.is_empty() || !instances.is_empty() && !instances.iter().any(passes)
+        let has = |status| instances.iter().any(|it| rows::text(it, "Status") == status);
+        !self.kept.is_empty() || !has("passing") && (has("warning") || has("critical"))
     }
 
     /// The names and the last changes of the keys in the answer for a key or a prefix.

@@ -24,7 +24,9 @@ proptest! {
         entry.commands.push(Registration { services, checks, ..Registration::default() }.into());
         let mark = number.map(|number| Mark { lane: Uuid(1), number, is_inquiry: false });
         let envelope = Envelope { format: Format::SECOND, mark };
-        prop_assert_eq!(Envelope::decode(&envelope.encode(&entry)), Ok((envelope, entry)));
+        // Another of the commands may need a later format.
+        let written = Envelope { format: envelope.format_of(&entry), mark };
+        prop_assert_eq!(Envelope::decode(&envelope.encode(&entry)), Ok((written, entry)));
     }
 
     #[test]

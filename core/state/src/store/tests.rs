@@ -156,7 +156,9 @@ proptest! {
             prop_assert_eq!((&store, applied), (&model, wanted));
         } else {
             prop_assert_eq!(applied.touched, []);
-            prop_assert_eq!(&Snapshot { index: store.index(), ..before }, store.view());
+            // The log has the entry in its format, also if it fails.
+            let format = model.view().format;
+            prop_assert_eq!(&Snapshot { index: store.index(), format, ..before }, store.view());
         }
     }
 

@@ -76,7 +76,7 @@ pub struct Agent {
     news: News,
     /// The local views of a client agent.
     lookups: Lookups,
-    saving: cache::Saving,
+    saving: cache::SavedCacheState,
     shared_queries: SharedQueries,
     /// The services and checks of this agent.
     local: LocalSync,
@@ -149,7 +149,7 @@ impl Agent {
             problems: Problems::default(),
             news,
             lookups: Lookups::default(),
-            saving: cache::Saving::default(),
+            saving: cache::SavedCacheState::default(),
             shared_queries: SharedQueries::default(),
             local,
             leave: None,

@@ -7,7 +7,7 @@ mod zones;
 use tribune_state::{Service, Status};
 
 pub(crate) use self::draw::{by_weight, in_weighted_order};
-pub use self::zones::{Shares, Zones};
+pub use self::zones::{ZoneShares, Zones};
 
 /// The weight of an instance that clients get. One that is kept although it is critical counts as passing.
 pub(crate) fn weight(service: &Service, status: Status) -> u16 {

@@ -11,7 +11,7 @@ use crate::event::Event;
 
 /// The state of the file.
 #[derive(Debug, Default)]
-pub(super) struct Saving {
+pub(super) struct SavedCacheState {
     scope: CacheScope,
     schedule: Schedule,
     /// The tokens of the restored answers, until they expire or the servers have described them.

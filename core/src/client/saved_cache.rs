@@ -162,7 +162,7 @@ pub(crate) struct SavedToken {
 
 /// Why an agent does not use a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(crate) enum Unusable {
+pub(crate) enum CacheFileError {
     #[error("is damaged")]
     Damaged,
     #[error("is from a later release")]
@@ -218,23 +218,23 @@ impl Contents {
     }
 
     /// Reads a file for this agent.
-    pub(crate) fn decode(cx: &Cx, file: &[u8]) -> Result<Self, Unusable> {
+    pub(crate) fn decode(cx: &Cx, file: &[u8]) -> Result<Self, CacheFileError> {
         #[derive(Decode)]
         #[cbor(map)]
         struct Version(#[n(1)] u64);
 
-        let (bytes, checksum) = file.split_last_chunk().ok_or(Unusable::Damaged)?;
+        let (bytes, checksum) = file.split_last_chunk().ok_or(CacheFileError::Damaged)?;
         if crc32fast::hash(bytes) != u32::from_be_bytes(*checksum) {
-            return Err(Unusable::Damaged);
+            return Err(CacheFileError::Damaged);
         }
         if cbor::decode(bytes).is_ok_and(|Version(it)| VERSION < it) {
-            return Err(Unusable::Later);
+            return Err(CacheFileError::Later);
         }
-        let contents: Self = cbor::decode(bytes).or(Err(Unusable::Damaged))?;
+        let contents: Self = cbor::decode(bytes).or(Err(CacheFileError::Damaged))?;
         if contents.owner != Owner::of(cx) {
-            Err(Unusable::Foreign)
+            Err(CacheFileError::Foreign)
         } else if cx.acl().is_on() && !contents.has_acl {
-            Err(Unusable::Unguarded)
+            Err(CacheFileError::Unguarded)
         } else {
             Ok(contents)
         }

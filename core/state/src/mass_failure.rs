@@ -316,11 +316,6 @@ impl<'a> Reader<'a> {
         self.keeps(instance, aggregate(it.checks.iter().copied()))
     }
 
-    /// The same for an instance that is known to be critical.
-    pub fn keeps_critical(self, it: Instance<'_>) -> bool {
-        self.keeps(it, Status::Critical)
-    }
-
     /// The same for an instance that is known to have this status.
     pub fn keeps(self, it: Instance<'_>, status: Status) -> bool {
         let position = || (fold(&it.node.name), it.service.id.as_str().into());

@@ -132,13 +132,13 @@ async fn sample_services(agent: &AgentHandle) {
     if !view.is_server {
         return agent.report_missed(missed);
     }
-    let (mut watch, now) = (agent.observer().lock().services.clone(), agent.now());
+    let (mut tracker, now) = (agent.observer().lock().services.clone(), agent.now());
     let update = move || {
-        watch.update(now, &DownServices::find(&view.snapshot), &missed);
-        watch
+        tracker.update(now, &DownServices::find(&view.snapshot), &missed);
+        tracker
     };
-    if let Ok(watch) = spawn_blocking(update).await {
-        agent.observer().lock().services = watch;
+    if let Ok(tracker) = spawn_blocking(update).await {
+        agent.observer().lock().services = tracker;
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_api::agent::{Resources, Telemetry};
-use tribune_api::diagnosis::{Diagnosis, Incident, Journal, ServiceWatch};
+use tribune_api::diagnosis::{Diagnosis, Incident, Journal, OutageTracker};
 use tribune_base::time::Instant;
 use tribune_core::subscription::MISSED_MAX;
 use tribune_core::{Event, PoolKind};
@@ -28,7 +28,7 @@ pub struct Observer {
 pub(crate) struct Observations {
     pub(crate) settings: Settings,
     pub(crate) journal: Journal,
-    pub(crate) services: ServiceWatch,
+    pub(crate) services: OutageTracker,
     pub(crate) resources: Resources,
     pub(crate) diagnosis: Arc<Diagnosis>,
 }

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_api::agent::AgentCall;
 use tribune_api::cached::Retraction;
-use tribune_api::diagnosis::{DownServices, Finding, ServiceWatch};
+use tribune_api::diagnosis::{DownServices, Finding, OutageTracker};
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -106,7 +106,7 @@ struct Shell {
     answers: AnswerCache,
     memory: memory::Memory,
     fallback: fallback::Fallback,
-    services: ServiceWatch,
+    services: OutageTracker,
     /// The senders of the requests that the agent has not replied to.
     senders: BTreeMap<RequestId, Sender>,
     /// The HTTP requests among them, which may start again.

@@ -22,7 +22,7 @@ type Key<'a> = (&'a str, &'a str);
 
 /// The part of a caller's calls that the instances in each zone get.
 #[derive(Debug)]
-pub struct Shares<'a> {
+pub struct ZoneShares<'a> {
     caller: Key<'a>,
     /// The share of a zone, divided by its weight.
     per_weight: BTreeMap<Key<'a>, f64>,
@@ -30,7 +30,7 @@ pub struct Shares<'a> {
 
 /// The calls of a zone that it cannot take, and the further ones that it could take. At most one is not zero.
 #[derive(Clone, Copy, Debug, Default)]
-struct Balance {
+struct SpareCapacity {
     excess: f64,
     spare: f64,
 }
@@ -48,7 +48,7 @@ impl<'a> Zones<'a> {
     }
 
     /// `None`: no instance has a weight.
-    pub fn shares(self) -> Option<Shares<'a>> {
+    pub fn shares(self) -> Option<ZoneShares<'a>> {
         let caller = self.caller_key();
         let mut weights = BTreeMap::from([(caller, 0.0)]);
         for (key, weight) in self.weights {
@@ -61,11 +61,11 @@ impl<'a> Zones<'a> {
         // The unit is the calls of one zone.
         let all_calls = weights.keys().filter(|it| **it != ("", "")).count() as f64;
         let mut zones = BTreeMap::new();
-        let mut regions = BTreeMap::<&str, Balance>::new();
+        let mut regions = BTreeMap::<&str, SpareCapacity>::new();
         for (key, weight) in &weights {
             let calls = if *key == ("", "") { 0.0 } else { 1.0 };
             let left = OVERLOAD_MAX * all_calls * weight / total - calls;
-            let zone = Balance { excess: (-left).max(0.0), spare: left.max(0.0) };
+            let zone = SpareCapacity { excess: (-left).max(0.0), spare: left.max(0.0) };
             let region = regions.entry(key.0).or_default();
             region.excess += zone.excess;
             region.spare += zone.spare;
@@ -75,7 +75,7 @@ impl<'a> Zones<'a> {
         let leaving = excess * own_region.uncovered();
         let spare_elsewhere: f64 = regions.values().map(|it| (it.spare - it.excess).max(0.0)).sum();
         let mut per_weight = BTreeMap::new();
-        for (key, Balance { spare, .. }) in zones {
+        for (key, SpareCapacity { spare, .. }) in zones {
             let share = if key == caller {
                 1.0 - excess
             } else if key.0 == caller.0 {
@@ -85,7 +85,7 @@ impl<'a> Zones<'a> {
             };
             per_weight.insert(key, ratio(share, weights[&key]));
         }
-        Some(Shares { caller, per_weight })
+        Some(ZoneShares { caller, per_weight })
     }
 
     /// A caller that names only its zone is in the region that the instances there name.
@@ -99,7 +99,7 @@ impl<'a> Zones<'a> {
     }
 }
 
-impl Shares<'_> {
+impl ZoneShares<'_> {
     /// The share of an instance there, divided by its weight. Zero: the caller should not use it.
     pub fn per_weight(&self, locality: &Locality) -> f64 {
         let key = completed((&locality.region, &locality.zone), self.caller);
@@ -112,7 +112,7 @@ impl Shares<'_> {
     }
 }
 
-impl Balance {
+impl SpareCapacity {
     /// The part of a region's excess that its other zones cannot take.
     fn uncovered(self) -> f64 {
         ratio((self.excess - self.spare).max(0.0), self.excess)

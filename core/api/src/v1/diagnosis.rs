@@ -34,7 +34,7 @@ pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 pub use own::engine_unreachable;
-pub use services::{DownServices, ServiceWatch, has_lost_all_instances};
+pub use services::{DownServices, OutageTracker, has_lost_all_instances};
 
 /// The problems that an agent has found.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -236,10 +236,14 @@ pub(crate) fn is_wanted(
     selection: &Selection,
     steps: &Steps,
 ) -> bool {
-    (!passing || it.checks.iter().all(|check| check.status == Status::Passing))
+    (!passing || is_passing(it))
         && has_tags(it.service, tags)
         && selection.has_node(it.node)
         && selection.accepts(it, steps)
+}
+
+fn is_passing(instance: &HealthInstance<'_>) -> bool {
+    instance.checks.iter().all(|it| it.status == Status::Passing)
 }
 
 fn instances(
@@ -254,11 +258,7 @@ fn instances(
     } else {
         &mut cx.snapshot.routed(service, selection.route).into_iter()
     };
-    let is_listed = |it: &HealthInstance<'_>| {
-        !passing
-            || it.checks.iter().all(|it| it.status == Status::Passing)
-            || cx.snapshot.is_kept(it)
-    };
+    let is_listed = |it: &HealthInstance<'_>| !passing || is_passing(it) || cx.snapshot.is_kept(it);
     let is_selected = |it: &HealthInstance<'_>| is_wanted(it, tags, false, selection, cx.steps);
     let wanted: &mut dyn Iterator<Item = _> = match &selection.preferred_zone {
         None => &mut all.filter(|it| is_listed(it) && is_selected(it)),

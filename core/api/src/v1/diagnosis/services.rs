@@ -1,7 +1,7 @@
 //! The services that clients cannot use, with the likely cause.
 //!
 //! ```text
-//!   state ──> DownServices ──┬──> ServiceWatch ──> findings
+//!   state ──> DownServices ──┬──> OutageTracker ──> findings
 //!   lookups without a result ┘
 //! ```
 //!
@@ -40,7 +40,7 @@ pub struct DownServices<'a> {
 
 /// Knows for how long each service has been unusable. Cloning takes constant time.
 #[derive(Clone, Debug, Default)]
-pub struct ServiceWatch {
+pub struct OutageTracker {
     outages: Tree<Name, Outage>,
     /// When each mass failure was first seen.
     mass_failures: Tree<Name, Instant>,
@@ -94,7 +94,7 @@ impl<'a> DownServices<'a> {
     }
 }
 
-impl ServiceWatch {
+impl OutageTracker {
     /// Call this every few seconds, with the services whose lookups have found no instance since the last call.
     pub fn update(&mut self, now: Instant, down: &DownServices<'_>, missed: &BTreeSet<Name>) {
         let rows = down.state.all();
@@ -166,11 +166,14 @@ impl Finding {
     /// The finding for a caller with these permissions. The cause of a service's failure quotes its checks.
     #[must_use]
     pub fn shown_to(self, permissions: &Permissions) -> Self {
+        if !self.is_about_service() {
+            return self;
+        }
         let reads_service = match self.subject.as_bytes() {
             b"" => permissions.reads_all(&[Resource::Service]),
             name => Access::Read <= permissions.access(Resource::Service, name),
         };
-        if !self.is_about_service() || reads_service && permissions.reads_all(&[Resource::Node]) {
+        if reads_service && permissions.reads_all(&[Resource::Node]) {
             return self;
         }
         let subject = if reads_service { &self.subject } else { "" };

@@ -10,7 +10,7 @@ use super::*;
 #[derive(Default)]
 struct Server {
     store: Store,
-    watch: ServiceWatch,
+    tracker: OutageTracker,
     now: Instant,
     /// Whether clients look up `web`.
     has_clients: bool,
@@ -52,7 +52,7 @@ impl Server {
         let missed = self.has_clients.then(|| fold("web")).into_iter().collect();
         let mut with_finding = 0;
         for _ in 0..seconds / 5 {
-            self.watch.update(self.now, &DownServices::find(self.store.view()), &missed);
+            self.tracker.update(self.now, &DownServices::find(self.store.view()), &missed);
             with_finding += if self.findings().is_empty() { 0 } else { 5 };
             self.now = self.now + Duration::from_secs(5);
         }
@@ -60,7 +60,7 @@ impl Server {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        self.watch.findings(self.now, self.store.view())
+        self.tracker.findings(self.now, self.store.view())
     }
 
     fn with_healthy_instances() -> Self {

@@ -360,6 +360,10 @@ impl Render for Cow<'_, str> {
     fn render(&self, json: &mut Json) {
         json.string(self);
     }
+
+    fn is_empty(&self) -> bool {
+        str::is_empty(self)
+    }
 }
 
 impl<T: Render> Render for [T] {

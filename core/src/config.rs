@@ -132,7 +132,7 @@ impl Config {
     pub(crate) fn wait_max(&self, request: &Request, wait: Duration) -> Duration {
         match request {
             Request::Dns(_) => DNS_MAX,
-            Request::Report | Request::ReportFor(_) => REPORT_MAX,
+            Request::Report | Request::ReportFor(_) | Request::Survey(_) => REPORT_MAX,
             request if request.changes() => self.write_max,
             // The receiver adds up to a sixteenth, so that not all clients return at the same time.
             Request::Http(it)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tribune_acl::{Access, Permissions, Resource};
 use tribune_api::acl::AgentToken;
 use tribune_api::diagnosis::Severity::Warning;
-use tribune_api::diagnosis::{self, Finding};
+use tribune_api::diagnosis::{self, Finding, PROBLEMS_TAG, REGISTRATION_REFUSED};
 use tribune_base::bug;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
@@ -49,7 +49,7 @@ impl Problems {
             self.repeat_at = has_any.then(next);
             membership.set_state_tags(
                 cx.now(),
-                has_any.then(|| (TAG.to_owned(), "1".to_owned())).into_iter().collect(),
+                has_any.then(|| (PROBLEMS_TAG.to_owned(), "1".to_owned())).into_iter().collect(),
             );
         } else if self.repeat_at.is_some_and(|it| it <= cx.now()) {
             // Servers that restart together forget their members, until an exchange happens to reach one of them.
@@ -62,7 +62,8 @@ impl Problems {
 
     /// Returns the problems of the client agents as this server last got them, and asks for newer ones.
     pub(crate) fn of_clients(&mut self, cx: &mut Cx, membership: &Membership) -> Vec<Finding> {
-        let is_tagged = |it: &&Member| it.status == Status::Alive && it.tags.contains_key(TAG);
+        let is_tagged =
+            |it: &&Member| it.status == Status::Alive && it.tags.contains_key(PROBLEMS_TAG);
         let mut tagged: Vec<_> = membership.lan().members().filter(is_tagged).collect();
         tagged.sort_unstable_by_key(|it| &it.name);
         let (mut before, mut findings, mut others) =
@@ -169,14 +170,10 @@ pub(crate) fn refused_rows(local: &LocalServices) -> Option<Finding> {
     (!bug!(A19)).then(|| Warning.finding(REGISTRATION_REFUSED, node, problem, advice))
 }
 
-/// The member tag of a client agent that has problems.
-const TAG: &str = "problems";
-
-/// The pause between two exchanges for that tag. A whole fleet causes at most two in a second.
+/// The pause between two exchanges for the tag. A whole fleet causes at most two in a second.
 const REPEAT_MIN: Duration = Duration::from_secs(30);
 const REPEAT_PER_MEMBER: Duration = Duration::from_millis(500);
 
-const REGISTRATION_REFUSED: &str = "registration_refused";
 const TOKEN_REFUSED: &str = "token_refused";
 const KINDS: [&str; 3] = [REGISTRATION_REFUSED, TOKEN_REFUSED, "engine_unreachable"];
 

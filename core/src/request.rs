@@ -177,17 +177,18 @@ impl<A: Answers> Arrival<'_, A> {
         let Self { from, view, now, answers } = *self;
         let across = matches!(from, Some(Recipient::Datacenter(_)));
         let owned = || request.to_owned(&view.context.node);
-        let is_open = plan.is_open_to_agents();
+        let (is_open, is_survey) = (plan.is_open_to_agents(), plan.is_survey());
         match plan {
             Plan::Answer(response) => Step::Done(response.into()),
             _ if !is_open && matches!(from, Some(Recipient::Agent(_))) => {
                 Step::Done(Error::UnknownPath.into())
             }
+            plan if is_survey && !view.is_server => to_server(request, &plan, view),
             Plan::Pool(PoolCall::FireEvent(fire)) if from.is_none() || across => {
                 Step::Submit(Call::FireEvent(FireEvent { id: new_id(), ..fire }))
             }
             // Each agent answers such requests for its own clients.
-            Plan::Agent(_) | Plan::Pool(_) if from.is_some() && !is_open => {
+            Plan::Agent(_) | Plan::Pool(_) if from.is_some() && !is_open && !is_survey => {
                 Step::Done(Error::UnknownPath.into())
             }
             Plan::Agent(call) => Step::Submit(Call::Agent(call, caller)),
@@ -201,10 +202,7 @@ impl<A: Answers> Arrival<'_, A> {
                 let recipient = if view.is_server { datacenter } else { Recipient::AnyServer };
                 forward(rpc::Request::Http(request), recipient, there.wait)
             }
-            plan if !view.is_server => {
-                let request = plan.forwarded(request, &view.context);
-                forward(rpc::Request::Http(request), Recipient::AnyServer, plan.wait())
-            }
+            plan if !view.is_server => to_server(request, &plan, view),
             Plan::OtherAgent(name) => {
                 forward(rpc::Request::Http(owned()), Recipient::Agent(name), Duration::ZERO)
             }
@@ -274,6 +272,12 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
     let is_known = || read.query.index(&view.snapshot).max(Index(1)) == read.min_index;
     let seen = (read.may_hide_changes() && is_known()).then(|| answers.digest(view, question));
     Step::Submit(Call::Read { read, seen })
+}
+
+/// Forwards a request from a client agent.
+fn to_server(request: &Request<'_>, plan: &Plan, view: &View) -> Step {
+    let request = plan.forwarded(request, &view.context);
+    forward(rpc::Request::Http(request), Recipient::AnyServer, plan.wait())
 }
 
 fn in_pool(call: PoolCall) -> Step {

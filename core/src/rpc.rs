@@ -38,6 +38,7 @@ use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::RemoteQuery;
+use tribune_api::traffic;
 use tribune_base::cbor;
 use tribune_base::id::{ClusterId, Index, NodeId, ServerId};
 use tribune_base::secret::{Digest, Secret};
@@ -294,6 +295,9 @@ pub enum Request {
     /// The same for an operator with this token.
     #[n(31)]
     ReportFor(#[n(0)] Digest),
+    /// A server's question about the traffic of an agent. The body of the response is its [report](traffic::Report).
+    #[n(32)]
+    Survey(#[n(0)] traffic::Question),
 }
 
 /// The agents that may answer a forwarded request. Others refuse it, so that no request travels
@@ -524,6 +528,12 @@ impl Forward {
         if view.is_server && matches!(self.request, Request::Report | Request::ReportFor(_)) {
             return Ok(());
         }
+        // The report is not filtered, and only servers may send to this kind of recipient.
+        if matches!(self.request, Request::Survey(_))
+            && !matches!(self.recipient, Recipient::Agent(_))
+        {
+            return Err(RpcError::Denied);
+        }
         self.recipient.check(view)
     }
 
@@ -533,7 +543,11 @@ impl Forward {
         let request = match &mut forward.request {
             Request::Http(it) => it,
             Request::Tracked(it) => &mut it.0,
-            Request::Dns(_) | Request::Query(_) | Request::Report | Request::ReportFor(_) => {
+            Request::Dns(_)
+            | Request::Query(_)
+            | Request::Report
+            | Request::ReportFor(_)
+            | Request::Survey(_) => {
                 return forward;
             }
         };
@@ -554,7 +568,9 @@ impl Request {
         match self {
             Self::Http(request) => request.changes(),
             Self::Tracked(it) => !it.1.is_inquiry() && it.0.changes(),
-            Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) => false,
+            Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) | Self::Survey(_) => {
+                false
+            }
         }
     }
 }

@@ -217,6 +217,8 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         payload: Bytes::from_static(b"a"),
     };
     let command = Bytes::from_static(b"command");
+    let ask = |request, recipient| Call::Forward(Forward { request, recipient });
+    let consumers = tribune_api::traffic::Question::Service("web".into());
     [
         ("forward to any server", forward(Recipient::AnyServer)),
         ("forward to the leader", forward(Recipient::Leader)),
@@ -224,17 +226,12 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
         ("forward a tracked write", Call::Forward(tracked)),
         ("forward a DNS question", question),
-        (
-            "ask for a report",
-            Call::Forward(Forward { request: Request::Report, recipient: Recipient::AnyServer }),
-        ),
+        ("ask for a report", ask(Request::Report, Recipient::AnyServer)),
         (
             "ask for a report with a token",
-            Call::Forward(Forward {
-                request: Request::ReportFor(Secret("t").digest()),
-                recipient: Recipient::AnyServer,
-            }),
+            ask(Request::ReportFor(Secret("t").digest()), Recipient::AnyServer),
         ),
+        ("ask for consumers", ask(Request::Survey(consumers), Recipient::Agent("c1".into()))),
         (
             "propose",
             Call::Propose(vec![Proposal {

@@ -66,7 +66,7 @@ impl HttpAdmission {
     ///
     /// The configuration forbids it.
     pub fn admit(&self, request: &Request<'_>) -> Result<(), Error> {
-        if !self.blocked.is_empty() && endpoint::is_blocked(request.path, &self.blocked) {
+        if !self.blocked.is_empty() && endpoint::is_blocked(request, &self.blocked) {
             return Err(Error::Blocked);
         }
         // Clients of a Unix socket have no address, and thus belong to none of the networks.
@@ -199,7 +199,14 @@ mod tests {
         let ask = |path| admit(&admission, Method::Get, path, None);
         assert_eq!(ask("/ui/dc1/services"), Err(Error::Blocked));
         assert_eq!(ask("/ui/dc1/services/web"), Err(Error::Blocked));
+        assert_eq!(ask("/v1/dns/service/web"), Err(Error::Blocked));
         assert_eq!(ask("/ui/dc1/assets/ui.css"), Ok(()));
+
+        let admission = HttpAdmission { blocked: vec!["/v1/operator/".to_owned()], ..admission };
+        let ask = |query| {
+            admission.admit(&Request::new(Method::Get, "/ui/dc1/kv/a/", query, Default::default()))
+        };
+        assert_eq!(["", "consumers=auto"].map(ask), [Ok(()), Err(Error::Blocked)]);
     }
 
     #[test]

@@ -17,9 +17,9 @@ use std::ops::Deref;
 use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 
+pub(crate) use self::path::{before_token, is_blocked, locate};
 use self::path::{clean, decode, is_plain, is_printable};
-pub(crate) use self::path::{is_blocked, locate};
-pub use self::path::{without_acl_id, without_secret};
+pub use self::path::{logged_parameters, without_acl_id, without_secret};
 pub use self::properties::{BodyFormat, Cost, Kind, Listing, Priority, Properties};
 use crate::ask::Ask;
 use crate::evaluate::Evaluate;
@@ -139,6 +139,7 @@ modules! {
     session Session,
     coordinate Coordinate,
     config Config,
+    dns Dns: DEFAULT,
     connect Intention,
     changes Changes,
     history History,

@@ -19,7 +19,8 @@
 //!
 //! 1. Add a line to `ENDPOINTS` in the module of its URL prefix: method, path, and a function that
 //!    makes a plan. If it needs another body limit, priority or cost than the others there, or may be
-//!    cached, add its [`Properties`](endpoint::Properties) with `.with(…)`.
+//!    cached, add its [`Properties`](endpoint::Properties) with `.with(…)`. If it reads a service or
+//!    keys, name them with `counted_for`, so that its clients are listed as [consumers](traffic).
 //! 2. For a new query, add a variant to the module's `Query`, its topic and its answer. `object!`
 //!    writes rows as JSON. The defaults of `Evaluate` suit lists of services: return `false` from
 //!    `is_discovery` for other data, and from `is_cacheable` for single rows.
@@ -89,6 +90,7 @@ pub mod regexp;
 pub mod repeated;
 mod sort;
 pub mod syntax;
+pub mod traffic;
 pub mod v1;
 mod wan;
 pub mod wire;

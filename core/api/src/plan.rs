@@ -13,6 +13,7 @@ use tribune_state::{
     Author, Command, Entry, Outcome, Reply, Snapshot, Topic, combine, mesh, prepared_query, session,
 };
 
+use crate::traffic::TrafficCall;
 use crate::v1::agent::AgentCall;
 use crate::v1::event::{EventList, FireEvent};
 use crate::v1::keyring::KeyringCall;
@@ -196,9 +197,21 @@ impl Plan {
             read.wait
         } else if let Self::Lock(lock) = self {
             lock.request.wait
+        } else if self.is_survey() {
+            TrafficCall::WAIT
         } else {
             Duration::ZERO
         }
+    }
+
+    /// Whether a server answers the request by asking the other agents.
+    pub fn is_survey(&self) -> bool {
+        matches!(self, Self::Agent(AgentCall::Traffic(call)) if call.question().is_some())
+    }
+
+    /// Whether the request is for the load of one agent.
+    pub(crate) const fn is_agent_load(&self) -> bool {
+        matches!(self, Self::Agent(AgentCall::Traffic(call)) if call.question().is_none())
     }
 
     /// The request that a client agent forwards to a server. A prepared query may find its instances in another
@@ -224,7 +237,7 @@ impl Plan {
                     | AgentCall::Diagnose { .. }
             ) | Self::Pool(PoolCall::ForceLeave { .. })
                 | Self::Download(Download::Piece(_))
-        )
+        ) || self.is_agent_load()
     }
 }
 

@@ -8,6 +8,7 @@ pub mod config;
 pub mod connect;
 pub mod coordinate;
 pub mod diagnosis;
+pub mod dns;
 pub mod event;
 pub mod flags;
 pub mod health;

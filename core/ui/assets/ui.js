@@ -148,6 +148,7 @@ async function follow() {
       index = answer.headers.get("X-Consul-Index");
       skew = Date.parse(answer.headers.get("Date")) - Date.now() || 0;
       show(parse(html), "main", ".side");
+      includeAll();
       if ($("[data-unconfirmed]")) index = undefined;
       wait = 500; // Limits the rate in datacenters that change constantly.
     } catch {
@@ -176,6 +177,22 @@ function showList(url) {
   stop.abort();
   endPause();
 }
+
+// The consumers of a service or a folder are a page of their own, because a server has to ask all agents for them.
+
+async function include(place, url) {
+  place.dataset.asked = "";
+  place.replaceChildren(make("p", { className: "soft", role: "status" }, "Asking the agents…"));
+  const page = await load(url).catch(() => null);
+  const content = page && $("#included", page);
+  if (content) return place.replaceChildren(...content.childNodes);
+  const details = make("a", { href: "?consumers" }, "Show why");
+  place.replaceChildren(make("p", { role: "status" }, "Unknown: the agents could not be asked. ", details));
+}
+function includeAll() {
+  for (const place of $$("[data-include]:not([data-asked])")) include(place, place.dataset.include);
+}
+includeAll();
 
 // Filters follow the input.
 
@@ -208,6 +225,7 @@ async function ask(url) {
   if (!form) return location.assign(url); // The page explains the error.
   closeMenus();
   if (!$("dialog")) showDialog($("h1", form).textContent, form);
+  includeAll();
 }
 document.addEventListener("submit", (event) => {
   if (!event.target.matches("[data-ask]")) return;
@@ -248,6 +266,7 @@ document.addEventListener("click", (event) => {
   if (at("[data-copy]")) copy(at("[data-copy]"));
   if (at("[data-palette]")) (event.preventDefault(), find());
   if (at("a[data-ask]")) (event.preventDefault(), ask(at("a").href));
+  if (at("[data-include] .button")) (event.preventDefault(), include(at("[data-include]"), at("a").href));
   if (at("dialog [data-cancel]")) (event.preventDefault(), at("dialog").close());
   if (at("[data-help]")) help();
   if (at("[data-theme-next]")) {

@@ -137,7 +137,7 @@ pub(crate) fn section(id: &str, title: &str, content: &Markup) -> Markup {
 }
 
 /// The length of a value: `183 B`, `1.1 kB`.
-pub(crate) fn bytes(len: usize) -> String {
+pub fn bytes(len: usize) -> String {
     match len {
         0..1_000 => format!("{len} B"),
         1_000..1_000_000 => format!("{}.{} kB", len / 1_000, len / 100 % 10),
@@ -146,7 +146,7 @@ pub(crate) fn bytes(len: usize) -> String {
 }
 
 /// A long duration, rounded down: `90 s`, `3 h`, `30 days`.
-pub(crate) fn period(duration: Duration) -> String {
+pub fn period(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let units = [(86_400, "days"), (3_600, "h"), (60, "min")];
     let (size, unit) = units.into_iter().find(|it| 2 * it.0 <= seconds).unwrap_or((1, "s"));

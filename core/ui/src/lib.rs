@@ -33,7 +33,7 @@ mod permission;
 pub mod user;
 
 pub use action::{Action, Done};
-pub use component::Problem;
+pub use component::{Problem, bytes, period};
 pub use frame::{Datacenter, Frame, Section, WanServer};
 pub use health::Health;
 pub use highlight::Syntax;

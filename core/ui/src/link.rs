@@ -36,6 +36,11 @@ impl Links {
         format!("{}services/{}", self.base, segment(name))
     }
 
+    /// The page of an instance.
+    pub(crate) fn instance(&self, service: &str, node: &str, id: &str) -> String {
+        format!("{}/instances/{}/{}", self.service(service), segment(node), segment(id))
+    }
+
     /// The page of a node.
     pub fn node(&self, name: &str) -> String {
         format!("{}nodes/{}", self.base, segment(name))

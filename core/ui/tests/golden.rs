@@ -11,11 +11,11 @@ use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
     Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent, Agents,
-    CheckRow, Cluster, Comparison, Datacenters, Editor, Fact, Failure, Field, Finding, FlagKind,
-    FlagRow, Flags, Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow,
-    NodeService, Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server,
-    Service, ServiceRow, Services, Session, Size, TreeRow, Tried, Value, Verdict, Version,
-    Versions,
+    CheckRow, Cluster, Comparison, Consumer, ConsumerList, Consumers, Datacenters, Editor, Fact,
+    Failure, Field, Finding, FlagKind, FlagRow, Flags, Folder, Found, Hit, Instance,
+    InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes, Pane, Question,
+    RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow, Services, Session,
+    Size, TreeRow, Tried, Value, Verdict, Version, Versions,
 };
 use tribune_ui::user::{self, User};
 use tribune_ui::{
@@ -34,6 +34,8 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     let mut pages = vec![
         ("services", render(&services(text, &list))),
         ("service", render(&service(text, &list))),
+        ("instance", render(&instance(text, &list))),
+        ("consumers", render(&consumers(text))),
         ("nodes", render(&nodes(text, &list))),
         ("node", render(&node(text))),
         ("locks", render(&locks(text, &list))),
@@ -265,6 +267,30 @@ fn service<'a>(text: &'a str, list: &'a List) -> Service<'a> {
         ports: vec![80],
         weights: Some((1, 1)),
     }
+}
+
+fn instance<'a>(text: &'a str, list: &'a List) -> InstanceDetails<'a> {
+    InstanceDetails {
+        frame: frame(text, Section::Services),
+        service: text,
+        instance: service(text, list).instances.remove(0),
+        tags: vec![text],
+        meta: vec![(text, text)],
+        other_addresses: vec![(text, text.to_owned())],
+        passing_weight: 10,
+        warning_weight: 1,
+        region: text.to_owned(),
+        zone: text.to_owned(),
+        checks: vec![(check_row(text), text.to_owned())],
+        history: vec![event(text)],
+    }
+}
+
+fn consumers(text: &str) -> Consumers<'_> {
+    let [caller, program, by, nodes, reads, rate, last, summary] = [text; 8].map(str::to_owned);
+    let rows = vec![Consumer { caller, program, by, nodes, reads, rate, last }];
+    let list = Some(ConsumerList { rows, summary, is_incomplete: true });
+    Consumers { frame: frame(text, Section::Keys), name: text, list }
 }
 
 fn nodes<'a>(text: &'a str, list: &'a List) -> Nodes<'a> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_base::bug;
+use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
@@ -24,7 +25,9 @@ use crate::source::{AudienceKey, Failure, Query, Reading, Rows, Selection, Sourc
 #[derive(Debug)]
 pub(crate) struct Audience {
     key: AudienceKey,
-    token: Option<Secret>,
+    pub(crate) token: Option<Secret>,
+    /// The public id of that token, once a server has said it.
+    pub(crate) accessor: Option<Uuid>,
     /// The address of the newest stream.
     pub(crate) client: SocketAddr,
     pub(crate) stream_count: usize,
@@ -63,6 +66,7 @@ impl Audience {
         let mut this = Self {
             key,
             token,
+            accessor: None,
             client,
             stream_count: 0,
             idle_since: Instant::START,
@@ -76,6 +80,13 @@ impl Audience {
 
     pub(crate) fn get(&self, name: &str) -> Option<&Followed> {
         self.names.get(name)
+    }
+
+    /// The instances that the calls for a name can go to, as far as the entries are known.
+    pub(crate) fn selections(&self, name: &str) -> impl Iterator<Item = &Selection> {
+        let route = self.names.get(name).and_then(|it| it.route.as_ref());
+        let splits = route.into_iter().flat_map(|it| &it.splits);
+        splits.flat_map(|it| &it.1).map(|it| &it.selection)
     }
 
     /// Adds a stream to a name. Returns the name as all its streams share it.
@@ -103,10 +114,12 @@ impl Audience {
         cx.outputs.extend(self.feeds.values().map(|it| Output::Cancel(it.query)));
     }
 
-    pub(crate) fn on_reading(&mut self, cx: &mut Cx, Reading { id, source, result, .. }: Reading) {
+    pub(crate) fn on_reading(&mut self, cx: &mut Cx, reading: Reading) {
+        let Reading { id, source, accessor, result, .. } = reading;
         if self.feeds.get(&source).is_none_or(|it| it.query != id) {
             return;
         }
+        self.accessor = accessor.or(self.accessor);
         let is_entries = matches!(source, Source::Entries(_));
         let revocation = match &result {
             Err(Failure::Revoked(text)) if !bug!(P03) => Some(text.clone()),

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use tribune_api::acl::AgentToken;
 use tribune_api::dns;
 use tribune_api::plan::Context;
+use tribune_api::traffic::Target;
+use tribune_base::id::Uuid;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
@@ -52,6 +54,20 @@ pub enum Output {
         /// What is wrong with it.
         problem: String,
     },
+}
+
+/// Who the client of a stream is and which services it follows, for the [traffic](tribune_api::traffic) of the agent.
+#[derive(Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Interest {
+    /// Its token, while access control is on.
+    pub token: Option<Secret>,
+    /// The public id of that token, once a server has said it.
+    pub accessor: Option<Uuid>,
+    /// Its library or program, as it names itself.
+    pub program: String,
+    /// The services that it dials, and those that their entries lead to.
+    pub targets: Vec<Target<'static>>,
 }
 
 /// What all parts of the machine use.
@@ -209,6 +225,12 @@ impl Discovery {
     /// An estimate of the memory of one stream, in bytes.
     pub fn stream_len(&self, stream: StreamId) -> usize {
         self.sessions.get(&stream).map_or(0, Session::memory_len)
+    }
+
+    /// What a stream follows. `None`: it has sent no request yet.
+    pub fn interest(&self, stream: StreamId) -> Option<Interest> {
+        let session = self.sessions.get(&stream)?;
+        Some(session.interest(&self.cx, &self.audiences.get(&session.audience)?.0))
     }
 
     /// An estimate of the memory that the streams share, in bytes.

@@ -9,11 +9,13 @@ use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
-use crate::discovery::{Cx, Output, StreamId};
+use crate::discovery::{Cx, Interest, Output, StreamId};
+use crate::name;
 use crate::request::{Request, place_of};
 use crate::resource::{self, Kind};
 use crate::source::AudienceKey;
 use crate::status::{self, State};
+use tribune_api::traffic::Target;
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -215,6 +217,29 @@ impl Session {
             rejections: self.rejections,
             problems: self.problems.iter().cloned().collect(),
             names: all.into_iter().map(name).collect(),
+        }
+    }
+
+    pub(crate) fn interest(&self, cx: &Cx, audience: &Audience) -> Interest {
+        let names: BTreeSet<_> = self.subscriptions.iter().flat_map(|it| it.names.keys()).collect();
+        let mut targets = BTreeSet::new();
+        for name in names {
+            // A service is also in use if its entries send all calls to others.
+            if let Ok(name::Name::Service(service)) = name::parse(name, &cx.zone) {
+                targets.insert(Target::service(service));
+            }
+            for selection in audience.selections(name) {
+                targets.insert(match &*selection.datacenter {
+                    "" => Target::service(selection.service.clone()),
+                    datacenter => Target::datacenter(datacenter.to_owned()),
+                });
+            }
+        }
+        Interest {
+            token: audience.token.clone().filter(|_| cx.has_acl),
+            accessor: audience.accessor,
+            program: self.program.clone(),
+            targets: targets.into_iter().collect(),
         }
     }
 

@@ -9,7 +9,7 @@ use tribune_api::acl::DownPolicy;
 use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, MASS_FAILURE, Method, Request, Response, keeps_failed};
 use tribune_api::plan::Context;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_state::Locality;
@@ -69,6 +69,8 @@ pub struct Reading {
     pub(crate) id: QueryId,
     pub(crate) audience: AudienceKey,
     pub(crate) source: Source,
+    /// The public id of the token, if a server has said it.
+    pub(crate) accessor: Option<Uuid>,
     pub(crate) result: Result<Answer, Failure>,
 }
 
@@ -162,7 +164,13 @@ impl Query {
             }),
             None => Err(self.failure(response, agent)),
         };
-        Reading { id: self.id, audience: self.audience, source: self.source, result }
+        Reading {
+            id: self.id,
+            audience: self.audience,
+            source: self.source,
+            accessor: response.accessor,
+            result,
+        }
     }
 
     fn rows(&self, response: &Response) -> Result<Rows, Failure> {

@@ -16,7 +16,7 @@ use tribune_api::http::{self, Response};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
-use tribune_base::secret::Digest;
+use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_core::admission::{Claim, Origin};
 use tribune_core::request::{IncomingRequest, Requester};
@@ -26,13 +26,16 @@ use tribune_core::rpc::{
 use tribune_core::{Answer, Arrival, Pieces, Tracking};
 
 use super::dns::exchange::answer_forwarded;
-use super::dns::source::Settings;
+use super::dns::settings::Settings;
 use super::protection::guard::guard;
 use super::streamed::Streamed;
-use super::{exchange, held, observation};
+use super::traffic::{CountedRequest, origin_of, traffic};
+use super::{exchange, held, observation, survey};
 use crate::admission::Reservation;
 use crate::handle::AgentHandle;
 use crate::rpc::Responses;
+use tribune_api::query::RemoteQuery;
+use tribune_api::traffic::{self, Access, Protocol, Target};
 
 /// The forwarded requests in progress.
 #[derive(Debug)]
@@ -62,6 +65,7 @@ impl ForwardedRequests {
         let (tasks, running, counts) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
         agent.shared().edge.http_reads.follow(&edge);
         agent.shared().edge.dns_reads.follow(&edge);
+        _ = agent.shared().edge.dns.set(dns.clone());
         Self { agent, dns, edge, tasks, running, counts }
     }
 
@@ -177,6 +181,7 @@ async fn answer(
         Request::Http(it) => answer_http(agent, sender, &it.as_request(), route, recipient).await,
         Request::Tracked(_) => unreachable!("the tracking is detached"),
         Request::Query(query) => {
+            count_query(agent, peer, &query);
             let (incoming, requester) =
                 (IncomingRequest::Query(query), sender.requester(recipient));
             let mut exchange = Box::new(exchange::begin(agent, incoming, route, requester));
@@ -184,6 +189,7 @@ async fn answer(
         }
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
+        Request::Survey(question) => Box::pin(survey::answer(agent, &question)).await,
         Request::Dns(question) => {
             let response = Box::pin(answer_forwarded(agent, dns, *question, &recipient)).await;
             return Reply::to_forward(Ok(response));
@@ -224,6 +230,7 @@ async fn answer_http(
         Recipient::Datacenter(_) => Origin::OtherDatacenter,
         Recipient::Leader | Recipient::Agent(_) => Origin::Counted,
     };
+    let counted_as = origin_of(&recipient, request.agent.unwrap_or_default());
     let fetch = Fetch::of(request);
     let relayed = fetch.is_some().then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
     // The limits and the audit log have had the request for the whole list.
@@ -240,12 +247,34 @@ async fn answer_http(
     if sender.tracking.is_some_and(Tracking::is_inquiry) {
         return answering.await;
     }
-    let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answering).await?;
+    let mut counted = counted_as.map(|it| CountedRequest::begin(agent, request, &route, it, ""));
+    let result = guard(agent, relayed.as_ref().unwrap_or(request), origin, answering).await;
+    if let Some(counted) = &mut counted {
+        match &result {
+            Ok(answer) => counted.on_response(&route, &answer.response),
+            Err(error) => counted.on_response(&route, &error.clone().into()),
+        }
+    }
+    let answer = result?;
     if held::is_long(&answer) && is_offered(request) {
         held::begin(agent, answer)
     } else {
         Ok(answer)
     }
+}
+
+/// Counts a prepared query of another datacenter. Its client is not known here, so the server that asks stands for it.
+fn count_query(agent: &AgentHandle, peer: &Peer, query: &RemoteQuery) {
+    let access = Access {
+        origin: traffic::Origin::OtherDatacenter(peer.node.as_deref().unwrap_or_default()),
+        protocol: Protocol::Http,
+        address: None,
+        token: query.token.as_ref().map(Secret::borrowed),
+        accessor: None,
+        program: "failover of a prepared query",
+        targets: &[Target::service(query.service())],
+    };
+    traffic(agent).record(agent.now(), &access, 0);
 }
 
 async fn answer_report(

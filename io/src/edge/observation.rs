@@ -20,6 +20,8 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::{Answer, Call, Reply};
 
+use super::survey;
+use super::traffic::traffic;
 use crate::gossip;
 use crate::handle::AgentHandle;
 use crate::observe::observer::machine;
@@ -50,6 +52,7 @@ pub(crate) async fn answer(
                 None => Response::json(200, "[]"),
             }
         }
+        AgentCall::Traffic(call) => survey::respond(agent, call, caller).await?,
         AgentCall::Host { pretty } => {
             let dir = agent.observer().lock().settings.data_dir.clone();
             let host = spawn_blocking(move || machine::describe(dir.as_deref())).await;
@@ -80,7 +83,9 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let (account, refused) = agent.budget().ask(|it, _| (it.ledger().clone(), it.refused()));
     meter.raise(Counter::MemoryRefused, refused);
     let measured = meter.read(agent.now());
+    let heaviest = if refused == 0 { None } else { traffic(agent).heaviest_caller(agent.now()) };
     let mut observed = agent.observer().lock();
+    observed.journal.set_heaviest_caller(heaviest);
     observed.journal.set_exclusion(agent.view().exclusion);
     for (address, refusal) in meter.take_refusals() {
         if let (true, Ok(address)) = (refusal.has_foreign_authority, address.parse()) {

@@ -14,12 +14,16 @@ use tribune_core::saved_cache::{CacheChange, SavedAnswer};
 use tribune_core::{Pieces, View};
 
 use super::cache::AnswerCache;
+use super::dns::settings::Settings;
 use super::fallback::{ChangeListener, Fallback};
 use super::login::verifier::Verifier;
+use super::shared_surveys::SharedSurveys;
 use crate::admission::{CostlyReads, MemoryBudget};
 use crate::backup::downloads::Downloads;
 use crate::clock::Clock;
+use crate::entropy;
 use crate::http_server::Gzip;
+use tribune_api::traffic::Traffic;
 
 #[derive(Debug)]
 pub(crate) struct EdgeState {
@@ -35,6 +39,10 @@ pub(crate) struct EdgeState {
     /// The long answers that other agents are fetching.
     pub(super) lists: Mutex<HeldLists<HeldAnswer>>,
     pub(super) logins: Verifier,
+    pub(super) traffic: Mutex<Traffic>,
+    pub(super) surveys: SharedSurveys,
+    /// The DNS settings of the agent, from the start of its driver on.
+    pub(super) dns: OnceLock<Settings>,
     /// Empty unless the agent serves xDS.
     pub(super) xds: OnceLock<Weak<dyn XdsStatus>>,
 }
@@ -66,6 +74,9 @@ impl EdgeState {
             spare_requests: Mutex::default(),
             lists: Mutex::default(),
             logins: Verifier::default(),
+            traffic: Mutex::new(Traffic::new(u64::from_le_bytes(entropy::secret()))),
+            surveys: SharedSurveys::default(),
+            dns: OnceLock::new(),
             xds: OnceLock::new(),
         }
     }

@@ -208,7 +208,7 @@ impl CallCounts {
     pub(crate) fn started(&mut self, id: CallId, call: &calls::Call, meter: &Meter) {
         if let calls::Call::Exchange { .. }
         | calls::Call::Forward(Forward {
-            request: Request::Report | Request::ReportFor(_),
+            request: Request::Report | Request::ReportFor(_) | Request::Survey(_),
             ..
         }) = call
         {

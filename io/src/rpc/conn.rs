@@ -54,6 +54,8 @@ pub(super) struct Conn<N> {
     connected_at: Instant,
     /// Whether the last handshake has kept a frame from the peer, which may have joined the cluster since.
     doubts_handshake: bool,
+    /// How long the connection stays open without a call.
+    pub(super) idle_max: Duration,
     rng: Rng,
 }
 
@@ -82,6 +84,7 @@ impl<N: Net> Conn<N> {
     ) -> Self {
         let (waiting, pending) = (Outbox::default(), IdMap::default());
         Self {
+            idle_max: rpc.0.limits.idle_max,
             net,
             rpc,
             address,
@@ -331,7 +334,7 @@ impl<N: Net> Conn<N> {
             let deadline = match silent_since {
                 Some(since) if probes => since + limits.keepalive_min + PROBE_DELAY,
                 Some(since) => since + limits.silence_max,
-                None if self.pending.is_empty() => sent_at + limits.idle_max,
+                None if self.pending.is_empty() => sent_at + self.idle_max,
                 None => sent_at + self.keepalive_max(may_probe),
             };
             tokio::select! {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::error;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Kinship, Reply, RpcError};
+use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Kinship, Reply, Request, RpcError};
 use tribune_raft::ProbeResult;
 
 use super::codec;
@@ -119,7 +119,7 @@ impl<N: Net> Pool<N> {
         let key = (Arc::clone(to), channel);
         // The task of an idle connection ends after a while.
         if self.queues.get(&key).is_none_or(|it| it.frames.is_closed()) {
-            self.open(key.clone());
+            self.open(key.clone(), frame);
         }
         let queue = &self.queues[&key];
         let waiting = queue.bytes.load(Ordering::Relaxed);
@@ -144,15 +144,20 @@ impl<N: Net> Pool<N> {
         let _ = tokio::time::timeout(wait_max, all).await;
     }
 
-    fn open(&mut self, key: (Arc<str>, Channel)) {
+    fn open(&mut self, key: (Arc<str>, Channel), first: &Frame) {
         while self.conns.try_join_next().is_some() {}
         self.queues.retain(|_, it| !it.frames.is_closed());
 
         let (frames, queue) = mpsc::channel(self.rpc.0.limits.queue_len_max);
         let rng = Rng::stream(self.seed, &format!("{} {:?}", key.0, key.1));
         let results = self.results.clone();
-        let conn =
+        let mut conn =
             Conn::new(self.net.clone(), self.rpc.clone(), key.clone(), (queue, results), rng);
+        if let Frame::Request { call: Call::Forward(forward), .. } = first
+            && matches!(forward.request, Request::Survey(_))
+        {
+            conn.idle_max = SURVEY_IDLE_MAX;
+        }
         let answers_probes = Arc::clone(&conn.answers_probes);
         self.conns.spawn(conn.run());
         self.queues.insert(key, Queue { frames, bytes: Arc::default(), answers_probes });
@@ -203,3 +208,6 @@ impl Drop for Queued {
         self.bytes.fetch_sub(self.len, Ordering::Relaxed);
     }
 }
+
+/// A survey calls each agent once. Its connections to thousands of them must not be open together.
+const SURVEY_IDLE_MAX: Duration = Duration::from_millis(250);

@@ -220,25 +220,12 @@ fn of_service<'a>(
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
-    let Zone { snapshot, config, .. } = *zone;
-    let (ttl, kind) = (config.service_ttl.of(service), question.kind);
-    if let Some(caller) = &config.locality
-        && snapshot.lookup_policy(service).prefers_zone
-    {
-        let near = &mut lookup::draw_weighted(zone, service, tag, kind, Some(caller), rng.draw());
-        of_candidates(zone, question, name, near, ttl, rng, answer);
-        // The zone may have only instances of another address family, or only such that the token may not see.
-        if !answer.answers.is_empty() {
-            return true;
-        }
-    }
-    let candidates: &mut dyn Iterator<Item = _> =
-        if kind == RecordKind::Srv || snapshot.has_equal_weights(service) {
-            &mut lookup::usable(snapshot.draw_statuses(service, rng.draw()), snapshot, config, tag)
-        } else {
-            &mut lookup::draw_weighted(zone, service, tag, kind, None, rng.draw())
-        };
-    of_candidates(zone, question, name, candidates, ttl, rng, answer)
+    let (ttl, mut exists) = (zone.config.service_ttl.of(service), false);
+    lookup::select(zone, service, tag, question.kind, rng, |candidates, rng| {
+        exists = of_candidates(zone, question, name, candidates, ttl, rng, answer);
+        !answer.answers.is_empty()
+    });
+    exists
 }
 
 /// Adds the records of these instances. Returns whether there is one.

@@ -4,6 +4,7 @@ use std::iter;
 
 use serde_json::Value;
 use tribune_base::bug;
+use tribune_base::rng::Rng;
 use tribune_state::mesh::Route;
 use tribune_state::{HealthInstance, Instance, Locality, Node, Reader, Service, Status, aggregate};
 
@@ -44,6 +45,36 @@ pub(super) fn candidates<'a>(
     usable(all, snapshot, config, tag).collect()
 }
 
+/// Passes the instances for an answer about `service` to `add_records`, in their order. That returns whether the answer
+/// has records now.
+#[inline]
+pub(super) fn select<'a>(
+    zone: &Zone<'a>,
+    service: &str,
+    tag: Option<&'a str>,
+    kind: RecordKind,
+    rng: &mut Rng,
+    mut add_records: impl FnMut(&mut dyn Iterator<Item = Candidate<'a>>, &mut Rng) -> bool,
+) {
+    let Zone { snapshot, config, .. } = *zone;
+    if let Some(caller) = &config.locality
+        && snapshot.lookup_policy(service).prefers_zone
+    {
+        let near = &mut draw_weighted(zone, service, tag, kind, Some(caller), rng.draw());
+        // The zone may have only instances of another address family, or only such that the token may not see.
+        if add_records(near, rng) {
+            return;
+        }
+    }
+    let all: &mut dyn Iterator<Item = _> =
+        if kind == RecordKind::Srv || snapshot.has_equal_weights(service) {
+            &mut usable(snapshot.draw_statuses(service, rng.draw()), snapshot, config, tag)
+        } else {
+            &mut draw_weighted(zone, service, tag, kind, None, rng.draw())
+        };
+    add_records(all, rng);
+}
+
 /// Those of `instances` that clients may use.
 pub(super) fn usable<'a>(
     instances: impl Iterator<Item = (Instance<'a>, Status)>,
@@ -64,7 +95,7 @@ pub(super) fn usable<'a>(
 
 /// The instances of `service` that clients may use, in an order that follows their weights if the records have none.
 /// With a `caller`, the order also follows the shares of the zones, and zones without a share are left out.
-pub(super) fn draw_weighted<'a>(
+fn draw_weighted<'a>(
     zone: &Zone<'a>,
     service: &str,
     tag: Option<&'a str>,

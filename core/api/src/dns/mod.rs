@@ -19,6 +19,7 @@
 mod alias;
 mod answer;
 mod config;
+mod explain;
 mod forward;
 mod host;
 mod lookup;
@@ -36,6 +37,7 @@ mod tests;
 
 pub use answer::{Source, answer, answer_from_excerpt, answer_from_excerpts, source, unavailable};
 pub use config::{Config, Recursors, ServiceTtl, Soa};
+pub(crate) use explain::{Explanation, Omission};
 pub use forward::ForwardedQuestion;
 pub use own::{Destination, OwnRecords};
 pub use record::{

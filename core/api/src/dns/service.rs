@@ -142,7 +142,7 @@ pub(super) fn destination(
 }
 
 /// The registered address of an instance, and whether it is that of its node.
-fn registered<'a>(
+pub(super) fn registered<'a>(
     candidate: &Candidate<'a>,
     kind: RecordKind,
     name: &str,

@@ -3,6 +3,7 @@
 //! The answers were recorded from the original. Comments mark those that differ.
 
 mod balance;
+mod explain;
 mod query;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,8 @@ use percent_encoding::percent_decode_str;
 
 use crate::v1::{flags, ui};
 use crate::wire::error::Error;
-use crate::wire::http::Response;
+use crate::wire::http::{Request, Response};
+use crate::wire::parameter::pairs;
 
 /// Translates a path below the `root` of the web interface to `/ui/…`. Without a root, that is disabled.
 #[allow(clippy::result_large_err)] // The caller sends the response at once.
@@ -29,11 +30,13 @@ pub(crate) fn locate<'a>(root: Option<&str>, path: &'a str) -> Result<Cow<'a, st
     }
 }
 
-/// Whether a path begins with one of the `blocked` prefixes, or is a page with the same data as such a path.
-pub(crate) fn is_blocked(path: &str, blocked: &[String]) -> bool {
+/// Whether the path of a request begins with one of the `blocked` prefixes, or has the same data as such a path.
+pub(crate) fn is_blocked(request: &Request<'_>, blocked: &[String]) -> bool {
     // Decoded, because a client can write `k` as `%6b`.
-    let path = percent_decode_str(path).decode_utf8_lossy();
-    let same = ui::same_data(&path);
+    let path = percent_decode_str(request.path).decode_utf8_lossy();
+    let mut same = ui::same_data(&path);
+    same.extend(ui::same_consumers(request));
+    same.extend(path.strip_prefix("/v1/dns/").map(|it| format!("/v1/health/{it}")));
     blocked.iter().any(|it| path.starts_with(it) || same.iter().any(|path| path.starts_with(it)))
 }
 
@@ -46,7 +49,32 @@ pub fn without_secret(path: &str) -> &str {
 /// A path for the agent's log. It lacks all ids of access control, because people mistake secrets for them.
 pub fn without_acl_id(path: &str) -> &str {
     let id = path.split_once("/v1/acl/").and_then(|it| it.1.split_once('/'));
-    &path[..path.len() - id.map_or(0, |it| it.1.len())]
+    let id = id.or_else(|| path.split_once("/acls/")?.1.split_once('/'));
+    before_token(&path[..path.len() - id.map_or(0, |it| it.1.len())])
+}
+
+/// A part of a URL up to a token that a script has appended with the wrong separator.
+#[inline]
+pub(crate) fn before_token(text: &str) -> &str {
+    // Most texts have no such sign, and it is found faster than the word.
+    if !text.contains('=') {
+        return text;
+    }
+    text.split("token=").next().unwrap_or(text)
+}
+
+/// The parameters for the agent's log. Only some keep their values, because others can be secrets.
+pub fn logged_parameters(query: &str) -> Option<String> {
+    const SHOWN: [&str; 7] = ["agent", "dc", "index", "limit", "near", "tag", "wait"];
+    let mut logged = Vec::new();
+    for (name, value) in pairs(query) {
+        if SHOWN.contains(&name) {
+            logged.push(format!("{name}={}", before_token(value)));
+        } else if name.len() <= 24 && !name.contains(|it: char| it.is_ascii_digit()) {
+            logged.push(name.to_owned());
+        }
+    }
+    (!logged.is_empty()).then(|| logged.join("&"))
 }
 
 /// Whether a path is printable ASCII without escapes, and no segment is empty or begins with a dot. Most paths are.

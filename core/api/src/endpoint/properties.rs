@@ -1,5 +1,7 @@
 //! What the table of endpoints says about a request before it is planned.
 
+use crate::traffic::Targets;
+
 /// How an agent treats the requests for an endpoint. Most endpoints have the [default](Self::DEFAULT).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -22,6 +24,8 @@ pub struct Properties {
     pub needs_acl: bool,
     /// Whether a request presents a credential, so that its failures are limited.
     pub is_login: bool,
+    /// Finds the service or the keys that a request is counted for. `None`: it is counted for the endpoint.
+    pub(crate) targets: Option<Targets>,
 }
 
 /// The endpoints that code outside their own module tells apart.
@@ -56,6 +60,8 @@ pub enum Kind {
     SignIn,
     /// The sign-out from the web interface.
     SignOut,
+    /// What DNS returns, which depends on the [settings](crate::v1::dns::with_settings) of the client's agent.
+    DnsStatus,
 }
 
 /// How the work of a request grows.
@@ -136,7 +142,13 @@ impl Properties {
         always_blocks: false,
         needs_acl: false,
         is_login: false,
+        targets: None,
     };
+
+    /// The same properties for an endpoint whose requests are counted for these targets.
+    pub(crate) const fn counted_for(self, targets: Targets) -> Self {
+        Self { targets: Some(targets), ..self }
+    }
 
     /// The properties of a list that `?cached` applies to.
     pub(crate) const fn cached(listing: Listing) -> Self {

@@ -45,6 +45,7 @@ impl Plan {
             {
                 Authority::None
             }
+            _ if self.is_survey() => Authority::Server,
             Self::Agent(_) | Self::Pool(_) => Authority::Agent,
             Self::Remote(_) | Self::OtherAgent(_) => Authority::Recipient,
             Self::Write(_)
@@ -73,7 +74,7 @@ impl Plan {
                     | AgentCall::Leave
             ) | Self::Pool(PoolCall::Join { .. } | PoolCall::ForceLeave { .. })
                 | Self::Operator { call: OperatorCall::RaftConfiguration { stale: true }, .. }
-        )
+        ) || self.is_agent_load()
     }
 
     /// Whether the plan can give its caller access that would outlast the permissive mode.

@@ -21,6 +21,7 @@ use crate::ask::{Ask, parse_bool};
 use crate::endpoint::{BodyFormat, Endpoint, Kind, Priority, Properties};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Plan, PoolCall};
+use crate::traffic::{self, TrafficCall};
 use crate::v1::acl::{AgentToken, Credential};
 use crate::wire::body::{self, Field};
 use crate::wire::error::Error;
@@ -74,7 +75,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/health/service/name/", |ask| {
         let name = ask.name("Bad request: Missing service Name")?;
         plan(AgentCall::HealthByName { name, text: wants_text(ask), pretty: ask.pretty() })
-    }),
+    })
+    .with(DEFAULT.counted_for(traffic::of_service)),
     Put.at("/v1/agent/maintenance", |ask| {
         let (enable, reason) = maintenance(ask)?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::Maintenance { enable, reason })))
@@ -105,6 +107,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/metrics", metrics::metrics).with(ESSENTIAL),
     Get.at("/v1/agent/metrics/stream", metrics::stream)
         .with(Properties { always_blocks: true, ..ESSENTIAL }),
+    Get.at("/v1/agent/top", traffic::plan_agent).with(ESSENTIAL),
     Get.at("/v1/agent/monitor", log::monitor).with(Properties { always_blocks: true, ..DEFAULT }),
     Put.at("/v1/agent/token/", set_token).with(Properties {
         kind: Kind::AgentToken,
@@ -182,6 +185,10 @@ pub enum AgentCall {
     Reload,
     /// `/v1/agent/xds/<list>`, which the process answers.
     Xds { list: XdsList, pretty: bool },
+    /// A request about callers and consumers, which the process answers.
+    Traffic(Box<TrafficCall>),
+    /// For a survey: the encoded [`Report`](traffic::Report) of the instances whose changes the servers refuse.
+    Refusals,
 }
 
 /// What a request asks about discovery for gRPC and Envoy.

@@ -24,6 +24,7 @@ use crate::evaluate::{
 };
 use crate::filter::Rows;
 use crate::plan::{Plan, StatusCall, WriteAnswer};
+use crate::traffic::{self, Question};
 use crate::wan::{self, Translate, Translated};
 use crate::wire::body;
 use crate::wire::error::Error;
@@ -53,13 +54,16 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/catalog/datacenters", |ask| {
         Ok(Plan::Status(StatusCall::Datacenters { pretty: ask.pretty() }))
     }),
+    Get.at("/v1/catalog/refused", |ask| traffic::plan_survey(ask, Question::Refusals))
+        .with(Properties::DEFAULT),
     Put.at("/v1/catalog/register", register),
     Put.at("/v1/catalog/deregister", deregister),
 ];
 
 /// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties = Properties::cached(Listing::Other);
-const INSTANCES: Properties = Properties::cached(Listing::Instances);
+const INSTANCES: Properties =
+    Properties::cached(Listing::Instances).counted_for(traffic::of_service);
 const NODE: Properties = Properties::cached(Listing::NodeServices);
 
 /// A query to the catalog.

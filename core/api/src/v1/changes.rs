@@ -28,6 +28,7 @@
 use std::slice;
 
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use tribune_acl::{Caller, Needs, Visibility};
 use tribune_base::id::Index;
 use tribune_state::catalog::{self, NodeState};
@@ -40,18 +41,20 @@ use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, visibility_of_s
 use crate::filter::{Filter, Rows};
 use crate::limits::{Limit, Steps};
 use crate::plan::{Consistency, Context, Plan, Read};
+use crate::traffic::{Target, TargetKind};
 use crate::v1::catalog::has_tags;
 use crate::v1::health;
 use crate::v1::kv::{Row, needs_list};
 use crate::wan::{Translate, Translated};
 use crate::wire::error::Error;
 use crate::wire::http::Method::Get;
-use crate::wire::http::{Content, FILTERED, Response};
+use crate::wire::http::{Content, FILTERED, Request, Response};
 use crate::wire::json::{Json, Render, Text, object};
+use crate::wire::parameter::{decode, pairs};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[Get
     .at("/v1/changes/", changes)
-    .with(Properties { always_blocks: true, ..Properties::DEFAULT })];
+    .with(Properties { always_blocks: true, ..Properties::DEFAULT.counted_for(targets) })];
 
 /// A request for the changes of a table.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -492,6 +495,24 @@ fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
         }
         (plan, _) => plan,
     })
+}
+
+fn targets<'a>(rest: &'a str, request: &Request<'a>) -> Vec<Target<'a>> {
+    let (table, name) = rest.split_once('/').unwrap_or((rest, ""));
+    let (name, mut parameters) =
+        (percent_decode_str(name).decode_utf8_lossy(), pairs(request.query));
+    match table {
+        "kv" if parameters.any(|it| it.0 == "exact") => {
+            vec![Target::folder_of(TargetKind::Folder, name)]
+        }
+        "kv" => vec![Target::new(TargetKind::Prefix, name)],
+        "services" | "health" => {
+            let only = parameters.filter(|it| it.0 == "only-service" && !it.1.is_empty());
+            let only = distinct(only.take(SERVICES.max).map(|it| Target::service(decode(it.1))));
+            if name.is_empty() && !only.is_empty() { only } else { vec![Target::service(name)] }
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Which instances the client wants. `field` has the name of the service in these rows.

@@ -204,5 +204,11 @@ pub fn list(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// The kind of the finding about an agent whose changes the servers refuse. Its text names services and checks.
+pub const REGISTRATION_REFUSED: &str = "registration_refused";
+
+/// The member tag of a client agent that has problems.
+pub const PROBLEMS_TAG: &str = "problems";
+
 /// The maximum number of names in a sentence, and of one agent's findings about members of one kind.
 const NAMES_MAX: usize = 8;

@@ -25,6 +25,7 @@ mod value;
 mod version;
 
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tribune_acl::{Caller, Needs, Visibility};
 use tribune_base::hash::fnv1a;
@@ -40,6 +41,7 @@ use crate::endpoint::{self, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::limits::Limit;
 use crate::plan::{Consistency, Context, Plan, Read};
+use crate::traffic::{Target, TargetKind};
 use crate::v1::kv;
 use crate::wire::error::Error;
 use crate::wire::http::Method::Post;
@@ -53,14 +55,18 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let rest = ask.rest_text();
         let (set, name) = set_and_name(&rest).ok_or(Error::UnknownPath)?;
         plan(ask, &format!("{set}/"), name)
-    }),
+    })
+    .with(DEFAULT.counted_for(|rest, _| {
+        let set = percent_decode_str(set_and_name(rest).map_or("", |it| it.0)).decode_utf8_lossy();
+        vec![Target::new(TargetKind::Folder, format!("{FOLDER}{set}/"))]
+    })),
 ];
 
-/// The properties of the endpoints above.
+/// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties = Properties {
     kind: endpoint::Kind::Flags,
     body: endpoint::BodyFormat::Other,
-    ..Properties::DEFAULT
+    ..Properties::DEFAULT.counted_for(|_, _| vec![Target::new(TargetKind::Folder, FOLDER)])
 };
 
 /// The evaluation of one flag, or of all flags of a set.
@@ -180,9 +186,11 @@ impl Evaluate for Query {
 }
 
 impl Read {
-    /// Sets the time that the rules of flags see.
+    /// Sets the time that the rules of flags see, and at which a token for DNS is looked up.
     pub fn set_time(&mut self, now: WallTime) {
         if let endpoint::Query::Flags(query) = &mut self.query {
+            query.now = now;
+        } else if let endpoint::Query::Dns(query) = &mut self.query {
             query.now = now;
         } else if let endpoint::Query::Ui(page) = &mut self.query {
             page.set_time(now);

@@ -18,6 +18,7 @@ use crate::evaluate::{
 use crate::filter::Rows;
 use crate::limits::Steps;
 use crate::plan::Plan;
+use crate::traffic;
 use crate::v1::catalog::has_tags;
 use crate::wan::Translated;
 use crate::wire::error::Error;
@@ -27,12 +28,13 @@ use crate::wire::json::{Json, Object, Or, Render, fields, object};
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/health/service/", |ask| service(ask, Route::Direct)).with(HEALTH),
     Get.at("/v1/health/connect/", |ask| service(ask, Route::Connect)).with(HEALTH),
-    Get.at("/v1/health/ingress/", |ask| service(ask, Route::Ingress)),
+    Get.at("/v1/health/ingress/", |ask| service(ask, Route::Ingress))
+        .with(DEFAULT.counted_for(traffic::of_service)),
     Get.at("/v1/health/checks/", |ask| {
         let service = ask.name("Missing service name")?;
         ask.list(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
     })
-    .with(CHECKS),
+    .with(CHECKS.counted_for(traffic::of_service)),
     Get.at("/v1/health/node/", |ask| {
         let node = ask.name("Missing node name")?;
         ask.list(Query::OfNode { node, selection: ask.selection(Rows::Checks)? })
@@ -47,7 +49,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 /// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties = Properties::cached(Listing::Other);
-const HEALTH: Properties = Properties::cached(Listing::Health);
+const HEALTH: Properties = Properties::cached(Listing::Health).counted_for(traffic::of_service);
 const CHECKS: Properties = Properties::cached(Listing::Checks);
 const IN_STATE: Properties = Properties::cached(Listing::ChecksInState);
 

@@ -11,9 +11,10 @@ use tribune_state::kv_history::{self, Command, Keys, Moment, Version};
 use tribune_state::{Author, Topic};
 
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan};
+use crate::traffic;
 use crate::v1::kv::{Row, needs_list, require_key};
 use crate::wire::error::Error;
 use crate::wire::http::Content;
@@ -22,7 +23,7 @@ use crate::wire::json::{Base64, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/history/versions/", versions),
-    Get.at("/v1/history/kv/", as_of),
+    Get.at("/v1/history/kv/", as_of).with(Properties::DEFAULT.counted_for(traffic::of_key)),
     Get.at("/v1/history/diff/", diff),
     Put.at("/v1/history/rollback/", rollback),
 ];
@@ -141,10 +142,16 @@ fn moment(ask: &Ask<'_>, name: &str) -> Result<Moment, Error> {
         return Ok(Moment::Index(Index(index)));
     }
     // The plus sign of a time zone arrives as a space unless the client has encoded it.
-    let time = DateTime::parse_from_rfc3339(&text.replace(' ', "+")).map_err(|_| {
+    let time = parse_time(&text.replace(' ', "+")).ok_or_else(|| {
         Error::bad(format!(
             "Invalid {name}={text:?}: expected an index, or a time such as 2026-01-02T15:04:05Z"
         ))
     })?;
-    Ok(Moment::Time(WallTime(u64::try_from(time.timestamp_millis()).unwrap_or(0))))
+    Ok(Moment::Time(time))
+}
+
+/// Parses a time in the format of RFC 3339.
+pub fn parse_time(text: &str) -> Option<WallTime> {
+    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    Some(WallTime(u64::try_from(time.timestamp_millis()).unwrap_or(0)))
 }

@@ -14,6 +14,7 @@ use crate::ask::Ask;
 use crate::endpoint::{BodyFormat, Cost, Endpoint, Kind, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
+use crate::traffic;
 use crate::v1::session;
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method};
@@ -34,7 +35,7 @@ pub(crate) const DEFAULT: Properties = Properties {
     kind: Kind::Key,
     cost: Cost::Key,
     body: BodyFormat::Value,
-    ..Properties::cached(Listing::Keys)
+    ..Properties::cached(Listing::Keys).counted_for(traffic::of_key)
 };
 
 /// A query to the keys. Keys may be any bytes.

@@ -18,6 +18,7 @@ pub use self::settings::Query;
 use crate::ask::Ask;
 use crate::endpoint::{Endpoint, Kind, Priority, Properties};
 use crate::plan::Plan;
+use crate::traffic::{Question, plan_survey};
 use crate::v1::agent::{AgentCall, at_agent};
 use crate::v1::keyring::{self, KeyringOperation};
 use crate::v1::ui::{LeaderPage, LeaderView};
@@ -40,6 +41,11 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let here = at_agent(ask, Plan::Agent(AgentCall::Diagnose { pretty: ask.pretty() }));
         Ok(ask.other_datacenter("").unwrap_or(here))
     }),
+    Get.at("/v1/operator/top", |ask| plan_survey(ask, Question::Top)),
+    Get.at("/v1/operator/consumers/service/", |ask| {
+        plan_survey(ask, Question::Service(ask.name("Missing service name")?))
+    }),
+    Get.at("/v1/operator/consumers/kv/", |ask| plan_survey(ask, Question::Keys(ask.rest_text()))),
     Get.at("/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
     Put.at("/v1/operator/replication/resume", |ask| {
         ask.commit(tribune_state::source::Command::Forget)

@@ -27,19 +27,22 @@ use crate::ask::{Ask, parse_bool};
 use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{self, Consistency, Context, Plan, Read, WriteAnswer};
+use crate::traffic::{Target, TargetKind};
 use crate::v1::acl::HIDDEN;
 use crate::v1::coordinate::Coordinates;
 use crate::wan;
 use crate::wire::error::{Error, uuid_error_text};
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 pub use crate::wire::http::QuerySource;
+use crate::wire::http::Request;
 use crate::wire::http::Response;
+use percent_encoding::percent_decode_str;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/query", |ask| ask.read(Query::All)),
     Post.at("/v1/query", create),
     Get.at("/v1/query/", get).with_properties_from(|rest| match split_verb(rest) {
-        Some((_, "execute")) => Properties::cached(Listing::Execution),
+        Some((_, "execute")) => Properties::cached(Listing::Execution).counted_for(targets),
         _ => Properties::DEFAULT,
     }),
     Put.at("/v1/query/", update),
@@ -195,6 +198,11 @@ fn commit(ask: &Ask<'_>, command: Command, answer: WriteAnswer) -> Result<Plan, 
 pub(crate) fn split_verb(text: &str) -> Option<(&str, &str)> {
     let (name, verb) = text.rsplit_once('/').unwrap_or(("", text));
     matches!(verb, "execute" | "explain").then_some((name, verb))
+}
+
+fn targets<'a>(rest: &'a str, _: &Request<'a>) -> Vec<Target<'a>> {
+    let name = split_verb(rest).map_or("", |it| it.0);
+    vec![Target::new(TargetKind::Query, percent_decode_str(name).decode_utf8_lossy())]
 }
 
 /// The response to other methods than `GET` for `execute` and `explain`.

@@ -16,10 +16,13 @@ use crate::ask::Ask;
 use crate::endpoint::{Cost, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
+use crate::traffic::{Target, TargetKind};
 use crate::v1::kv::needs_list;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Response};
 use crate::wire::json::{Json, List, Object, Render, fields, object};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[Method::Put
     .at("/v1/txn", transact)
@@ -136,6 +139,24 @@ fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
         }
     });
     (status, Json::up_to(&document, usize::MAX))
+}
+
+/// The keys that the transaction in `body` reads.
+pub(crate) fn read_targets(body: &[u8], context: &Context) -> Vec<Target<'static>> {
+    // Most transactions only write, and need not be parsed again.
+    if !body.windows(4).any(|it| it == b"\"get") {
+        return Vec::new();
+    }
+    let text = |key: &[u8]| Cow::from(String::from_utf8_lossy(key).into_owned());
+    let mut targets = BTreeSet::new();
+    for command in operation::parse(body, true, context).into_iter().flatten().flatten() {
+        if let Command::Read(Read::Get(key) | Read::GetOrEmpty(key)) = &command {
+            targets.insert(Target::folder_of(TargetKind::Folder, text(key)));
+        } else if let Command::Read(Read::GetTree(prefix)) = &command {
+            targets.insert(Target::new(TargetKind::Prefix, text(prefix)));
+        }
+    }
+    targets.into_iter().collect()
 }
 
 fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -1,9 +1,11 @@
 //! The exchange of rows with the catalog.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_base::time::Instant;
-use tribune_state::{Check, Command, Deregistration, Outcome, Reason, Refusal, Registration};
+use tribune_state::{
+    Check, Command, Deregistration, Outcome, Reason, Refusal, Registration, Service,
+};
 
 use super::LocalServices;
 use crate::output::{CatalogRows, Event, Output, SyncFailed, SyncId};
@@ -43,6 +45,26 @@ impl LocalServices {
     /// Describes each row that the servers refuse, and gives their reason.
     pub fn refusals(&self) -> impl ExactSizeIterator<Item = (String, &str)> {
         self.sync.refused().iter().map(|(key, reason)| (name(key), reason.as_str()))
+    }
+
+    /// The services of which the servers refuse a row, or whose node they refuse, each with the reason.
+    pub fn refused_services(&self) -> impl Iterator<Item = (&Service, &str)> {
+        let refused = self.sync.refused();
+        let mut reasons = BTreeMap::new();
+        for (key, reason) in refused {
+            let service = match key {
+                Key::Node => None,
+                Key::Service(id) => Some(id),
+                Key::Check(id) | Key::Health(id) => self.check(id).map(|it| &it.service_id),
+            };
+            if let Some(service) = service {
+                reasons.entry(service).or_insert(reason);
+            }
+        }
+        self.services().filter_map(move |it| {
+            let reason = reasons.get(&it.id).copied().or_else(|| refused.get(&Key::Node))?;
+            Some((it, reason.as_str()))
+        })
     }
 
     /// Handles the outcomes of an [`Output::Sync`], one for each command, or the failure of an

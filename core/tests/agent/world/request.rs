@@ -100,7 +100,9 @@ impl World {
             rpc::Request::Http(request) => (request.route(), IncomingRequest::OwnedHttp(request)),
             rpc::Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
             rpc::Request::Tracked(_) => unreachable!("the tracking is detached"),
-            rpc::Request::Report | rpc::Request::ReportFor(_) => panic!("only processes diagnose"),
+            rpc::Request::Report | rpc::Request::ReportFor(_) | rpc::Request::Survey(_) => {
+                panic!("only processes diagnose and survey")
+            }
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
         };
         let view = self.agent(name).view();

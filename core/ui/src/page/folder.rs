@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use super::keys::{Keys, Pane, Size, TreeRow, last_name};
-use super::{Instances, as_text};
+use super::{Instances, as_text, consumers};
 use crate::action::{Action, menu};
 use crate::component::time;
 use crate::list::List;
@@ -69,6 +69,7 @@ impl Page for FolderPage<'_> {
         self.keys.around(&html! {
             @if let Pane::Folder(it) = &self.keys.pane { (it.content(&self.keys, &self.previews)) }
             (self.instances.content())
+            @if !self.keys.key.is_empty() { (consumers::in_page(self.frame())) }
         })
     }
 }

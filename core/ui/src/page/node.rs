@@ -190,7 +190,7 @@ impl Node<'_> {
     fn service(&self, service: &NodeService<'_>) -> Markup {
         let name = html! {
             a.name href=(self.frame.links.service(service.name)) { (service.name) }
-            @if service.id != service.name { " " small { (service.id) } }
+            " " small { a href=(self.frame.links.instance(service.name, self.name, service.id)) { (service.id) } }
             @if service.port != 0 { " " small { ":" (service.port) } }
         };
         html! {

@@ -3,6 +3,7 @@
 
 use maud::{Markup, html};
 
+use super::consumers;
 use crate::Page;
 use crate::action::Action;
 use crate::component::hidden;
@@ -131,6 +132,7 @@ impl Page for Question<'_> {
                         }
                     }
                     p { (effect(self.action)) }
+                    @if self.action == Action::DeleteFolder { (consumers::in_question(&self.frame)) }
                     @for (n, field) in self.fields.iter().enumerate() { (field.content(focused == Some(n))) }
                 } @else {
                     p { (obstacle(self.action)) }

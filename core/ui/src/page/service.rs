@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use tribune_acl::Resource;
 use tribune_base::time::WallTime;
 
+use super::consumers;
 use super::keys::shell_word;
 use super::node::CheckRow;
 use crate::Page;
@@ -12,7 +13,7 @@ use crate::component::{ago, copy, heading, live, shortened, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
-use crate::link::{instance_anchor, segment};
+use crate::link::segment;
 use crate::list::{Counts, List};
 
 /// One service.
@@ -110,6 +111,7 @@ impl Page for Service<'_> {
             }
             (self.frame.selection(&ACTIONS, &[self.name]))
             (self.list.pager(self.counts.total(), "instance"))
+            (consumers::in_page(&self.frame))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (terminal(&self.commands(&name)))
         }
@@ -117,11 +119,6 @@ impl Page for Service<'_> {
 }
 
 impl Service<'_> {
-    /// Whether these are the servers themselves, which the leader registers.
-    fn is_built_in(&self) -> bool {
-        self.name == "consul"
-    }
-
     fn actions(&self) -> Markup {
         let for_all = |it: Action| it.link(&format!("{}: all", it.label()), &[("all", "1")]);
         html! {
@@ -132,7 +129,7 @@ impl Service<'_> {
     }
 
     fn is_changeable(&self) -> bool {
-        !self.is_built_in() && self.frame.may_write(Resource::Service, self.name)
+        self.name != SERVERS && self.frame.may_write(Resource::Service, self.name)
     }
 
     /// `None`: the name is not one label.
@@ -213,7 +210,7 @@ impl Service<'_> {
                 tr {
                     td { @if self.is_changeable() { (checkbox(&instance.object, &name)) } }
                     td {
-                        a.name href={ (node) "#" (instance_anchor(instance.id)) } {
+                        a.name href=(links.instance(self.name, instance.node, instance.id)) {
                             (instance.health.symbol()) (instance.id)
                         }
                     }
@@ -276,7 +273,11 @@ impl Service<'_> {
     }
 }
 
-/// The failing checks that are shown for an instance. The page of its node has all.
+/// The failing checks that are shown for an instance. Its own page has all.
 const FAILING_MAX: usize = 10;
 
-const ACTIONS: [Action; 3] = [Action::MaintenanceOn, Action::MaintenanceOff, Action::Deregister];
+/// The service of the servers themselves, which the leader registers.
+pub(super) const SERVERS: &str = "consul";
+
+pub(super) const ACTIONS: [Action; 3] =
+    [Action::MaintenanceOn, Action::MaintenanceOff, Action::Deregister];

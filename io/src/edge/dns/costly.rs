@@ -8,7 +8,7 @@ use tribune_core::View;
 use tribune_core::admission::CostKey;
 
 use super::source::Source;
-use super::wire::first_question;
+use super::wire::{NAME_LEN_MAX, first_question, text_of_labels};
 use crate::admission::CostlyReads;
 
 /// The record of the time that the name in a question takes.
@@ -58,17 +58,15 @@ impl<'a> Cost<'a> {
 
 /// The names of a service are one family, with any tag.
 fn name_in(packet: &[u8], view: &View, config: &Config) -> Option<CostKey> {
-    let (mut labels, mut at) = (first_question(packet)?.0.to_ascii_lowercase(), 0);
-    while let Some(len) = labels.get_mut(at) {
-        at += 1 + usize::from(std::mem::replace(len, b'.'));
-    }
-    let text = String::from_utf8_lossy(labels.get(1..)?);
-    Some(match name::parse(&text, config).map(|it| it.lookup) {
+    let mut buffer = [0; NAME_LEN_MAX];
+    let text = text_of_labels(first_question(packet)?.0, &mut buffer);
+    let labels = text.as_bytes();
+    Some(match name::parse(text, config).map(|it| it.lookup) {
         Ok(Lookup::PreparedQuery(name)) => CostKey::of_prepared_query(name, view),
         Ok(
             Lookup::Service { name, .. } | Lookup::Location { name, .. } | Lookup::Mesh(name, _),
-        ) => CostKey::of(&labels, name),
-        Ok(_) | Err(_) => CostKey::of(&labels, "."),
+        ) => CostKey::of(labels, name),
+        Ok(_) | Err(_) => CostKey::of(labels, "."),
     })
 }
 

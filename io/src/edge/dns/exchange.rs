@@ -15,10 +15,13 @@ use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Call, Reply};
 
 use super::costly::Cost;
+use super::count::QuestionCounter;
 use super::recursor::{self, failure};
 use super::responder::Responder;
-use super::source::{Catalog, Settings, Source};
+use super::settings::Settings;
+use super::source::{Catalog, Source};
 use super::wire::{self, ReceivedQuestion, Transport, caller_at};
+use crate::edge::traffic::origin_of;
 use crate::handle::AgentHandle;
 
 /// A response from the data of this agent, and where a better one may be.
@@ -152,6 +155,13 @@ pub(crate) async fn answer_forwarded(
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
     let mut response = resolve(&*source, &question, evaluate(&source, &question, None).await).await;
+    if let Some(origin) = origin_of(recipient, &forwarded.node) {
+        QuestionCounter::of(&*source, origin).count(
+            forwarded.client,
+            &question.packet,
+            &response.body,
+        );
+    }
     if wire::rcode(&response.body) != Some(Rcode::NoError as u8) {
         return response;
     }

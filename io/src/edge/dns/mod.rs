@@ -14,12 +14,14 @@
 //! [`Responder::respond`] answers a packet, for both transports.
 
 mod costly;
+mod count;
 mod encode;
 pub(super) mod exchange;
 mod recursor;
 mod recursor_health;
 mod responder;
-pub(super) mod source;
+pub(super) mod settings;
+mod source;
 pub mod srv;
 mod tcp;
 mod udp;
@@ -37,7 +39,8 @@ use tribune_base::rng::Rng;
 
 pub use self::recursor::Recursion;
 pub use self::responder::Responder;
-pub use self::source::{Catalog, DnsView, Settings, Source};
+pub use self::settings::Settings;
+pub use self::source::{Catalog, DnsView, Source};
 pub use self::udp::Wildcard;
 pub use self::wire::Transport;
 use crate::limit::Connections;

@@ -12,6 +12,7 @@ use tribune_core::request::dns::{Attempt, answer_for};
 use tribune_state::excerpt::Subject;
 
 use super::recursor::Recursion;
+use super::settings::Settings;
 use crate::handle::AgentHandle;
 
 /// The data and the settings that answers depend on.
@@ -62,28 +63,6 @@ pub struct DnsView {
     pub caller: Caller,
     /// The seconds since 1970, which are the serial number of the zone.
     pub now_unix: u64,
-}
-
-/// The current DNS settings. All DNS tasks share them, and a reload of the configuration replaces
-/// them.
-#[derive(Clone, Debug)]
-pub struct Settings(Arc<ArcSwap<Config>>);
-
-impl Settings {
-    /// Returns shared settings with the initial value `config`.
-    pub fn new(config: Config) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(config)))
-    }
-
-    /// Returns the current settings.
-    pub fn get(&self) -> Arc<Config> {
-        self.0.load_full()
-    }
-
-    /// Replaces the settings.
-    pub fn set(&self, config: Config) {
-        self.0.store(Arc::new(config));
-    }
 }
 
 /// The newest view of an agent, as a [`Source`].

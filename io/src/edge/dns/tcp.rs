@@ -14,6 +14,7 @@ use tracing::debug;
 use tribune_base::rng::Rng;
 
 use super::costly::Cost;
+use super::count::QuestionCounter;
 use super::exchange::{LocalResponse, resolve};
 use super::recursor::failure;
 use super::responder::Responder;
@@ -111,12 +112,18 @@ async fn answer<S: Source>(
     responses.extend_from_slice(&[0; 2]);
     let compute = || responder.respond(packet, Transport::Tcp, &caller_at(from), None, responses);
     let question = || ReceivedQuestion::new(packet, Transport::Tcp, from);
+    let count = |response: &[u8]| QuestionCounter::new(&*source).count(from.ip(), packet, response);
     match Cost::of(&*source, packet).in_turn(compute).await {
         Some(true) => {}
-        Some(false) => return responses.truncate(start),
+        Some(false) => {
+            count(&[]);
+            return responses.truncate(start);
+        }
         None => {
+            let response = failure(&question(), &source.config());
+            count(&response);
             responses.truncate(start);
-            return append(&failure(&question(), &source.config()), responses);
+            return append(&response, responses);
         }
     }
     if let elsewhere @ Some(_) = responder.elsewhere() {
@@ -124,9 +131,14 @@ async fn answer<S: Source>(
         let first =
             LocalResponse { body: Bytes::copy_from_slice(&responses[start + 2..]), elsewhere };
         responses.truncate(start);
-        in_progress.spawn(async move { resolve(&*source, &question, first).await.body });
+        in_progress.spawn(async move {
+            let response = resolve(&*source, &question, first).await.body;
+            QuestionCounter::new(&*source).count(from.ip(), &question.packet, &response);
+            response
+        });
         return;
     }
+    count(&responses[start + 2..]);
     let len =
         u16::try_from(responses.len() - start - 2).expect("responses are limited to 65535 bytes");
     responses[start..start + 2].copy_from_slice(&len.to_be_bytes());

@@ -13,6 +13,7 @@ use tribune_api::agent::Timer;
 use tribune_core::admission::SLOW_READ;
 
 use super::costly::Cost;
+use super::count::QuestionCounter;
 use super::exchange::{LocalResponse, evaluate, resolve};
 use super::responder::Responder;
 use super::source::Source;
@@ -32,7 +33,7 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
     loop {
         let mut first = Some(receive(&*socket, &mut packet).await);
         let (start, mut count, mut ready) = (source.agent().map(AgentHandle::now), 0, 0);
-        let mut asked = Asked::default();
+        let (mut asked, counter) = (Asked::default(), QuestionCounter::new(&*source));
         while tasks.try_join_next().is_some() {}
         let measures = was_slow || !tasks.is_empty();
         // Packets often arrive in bursts, whose responses need only one system call.
@@ -61,14 +62,17 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
             let compute =
                 || responder.respond(packet, Transport::Udp, &caller_at(from), None, response);
             match (cost.measure(compute), responder.elsewhere()) {
-                (false, _) => {}
+                (false, _) => counter.count(from.ip(), packet, &[]),
                 (true, elsewhere @ Some(_)) => {
                     answer_later(Some(LocalResponse {
                         body: Bytes::copy_from_slice(response),
                         elsewhere,
                     }));
                 }
-                (true, None) => (*to, ready) = (from, ready + 1),
+                (true, None) => {
+                    counter.count(from.ip(), packet, response);
+                    (*to, ready) = (from, ready + 1);
+                }
             }
         }
         send_all(&*socket, &responses[..ready], asked).await;
@@ -93,7 +97,7 @@ fn spawn_answer<U: Socket, S: Source>(
 ) {
     // Costly questions leave room for the others.
     if FORWARDS_MAX / if begun.is_some() { 1 } else { 2 } <= tasks.len() {
-        return;
+        return QuestionCounter::new(&**source).count(question.from.ip(), &question.packet, &[]);
     }
     let source = Arc::clone(source);
     tasks.spawn(async move {
@@ -102,6 +106,7 @@ fn spawn_answer<U: Socket, S: Source>(
             None => evaluate(&source, &question, None).await,
         };
         let response = resolve(&*source, &question, first).await.body;
+        QuestionCounter::new(&*source).count(question.from.ip(), &question.packet, &response);
         if !response.is_empty() {
             send_all(&*socket, &[(response.into(), question.from)], asked).await;
         }

@@ -225,6 +225,31 @@ pub(super) fn first_question(message: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&message[HEADER_LEN..end], message.get(end + 1..end + 5)?))
 }
 
+/// Returns the name with these labels in lower case, with the backslashes of [`write_name`]. It is empty if they are too long.
+pub(super) fn text_of_labels<'a>(labels: &[u8], buffer: &'a mut [u8; NAME_LEN_MAX]) -> &'a str {
+    let Some(text) = buffer.get_mut(..labels.len()) else { return "" };
+    let mut next_label = 0;
+    for (at, (byte, written)) in labels.iter().zip(text.iter_mut()).enumerate() {
+        *written = if at == next_label {
+            next_label += 1 + usize::from(*byte);
+            b'.'
+        } else if is_plain(*byte) {
+            byte.to_ascii_lowercase()
+        } else {
+            b'\\'
+        };
+    }
+    str::from_utf8(text.get(1..).unwrap_or_default()).unwrap_or_default()
+}
+
+/// The length of a name in a message (RFC 1035, section 2.3.4).
+pub(super) const NAME_LEN_MAX: usize = 255;
+
+/// Whether a byte of a label can be part of a name in the catalog.
+const fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_graphic() && !matches!(byte, b'.' | b'\\')
+}
+
 /// Returns the response code of a message.
 pub(super) fn rcode(message: &[u8]) -> Option<u8> {
     message.get(3).map(|it| it & 0x0f)
@@ -440,8 +465,7 @@ pub(super) fn write_name(name: &Name, text: &mut String) {
         if !text.is_empty() {
             text.push('.');
         }
-        let plain = |it: &u8| it.is_ascii_graphic() && !matches!(it, b'.' | b'\\');
-        text.extend(label.iter().map(|it| if plain(it) { char::from(*it) } else { '\\' }));
+        text.extend(label.iter().map(|it| if is_plain(*it) { char::from(*it) } else { '\\' }));
     }
 }
 

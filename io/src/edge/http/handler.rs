@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderValue, Version, header};
 use hyper::body::{Body as _, Incoming};
-use tracing::debug;
 use tribune_api::agent::Counter;
-use tribune_api::endpoint::{BodyFormat, Kind, Route, without_acl_id};
+use tribune_api::endpoint::{BodyFormat, Kind, Route};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::memory::Purpose;
-use tribune_api::{acl, cached, flags};
+use tribune_api::memory::{CONNECTION_LEN, Purpose};
+use tribune_api::v1::dns;
+use tribune_api::{acl, cached, flags, traffic};
 use tribune_base::secret::Secret;
 use tribune_core::admission::Origin;
 
@@ -25,6 +25,7 @@ use crate::edge::api::Api;
 use crate::edge::client;
 use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
+use crate::edge::traffic::{CountedRequest, OpenRequest};
 use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
 
 /// The body of a request.
@@ -33,6 +34,16 @@ enum Payload {
     Refused(Box<Error>),
     /// A backup has any length, so it is read while it is restored.
     Backup(Incoming),
+}
+
+/// What is known about the client of a request before its head is interpreted.
+#[derive(Clone, Copy)]
+struct Client {
+    address: SocketAddr,
+    /// Whether its connection is one of those that are kept for operators.
+    is_spare: bool,
+    /// Whether the traffic of the agent has its body already.
+    is_body_counted: bool,
 }
 
 /// Reads the body of a request, and responds to it.
@@ -50,12 +61,13 @@ pub(super) fn handle(
     let query = head.text(Field::Query);
     let may_wait = route.may_block(query) || route.may_queue(query);
     let response = Box::pin(async move {
-        let mut _reservation = None;
+        let (mut _reservation, mut upload) = (None, None);
         let payload = if route.body == BodyFormat::Archive && head.method == Method::Put {
             Payload::Backup(body)
         } else if body.is_end_stream() {
             Payload::Read(Bytes::new())
         } else {
+            upload = count_upload(&head, &route, from, body.size_hint().lower(), &api);
             match read_body(&mut body, route.body, body_limit(&route, &api), api.agent.budget())
                 .await
             {
@@ -77,13 +89,40 @@ pub(super) fn handle(
         let is_read = matches!(payload, Payload::Read(_));
         // Other bodies mean nothing. They are read only because the next request comes after them.
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
-        let answer = respond(&head, route, payload, from, is_spare, &api).await;
+        let client = Client { address: from, is_spare, is_body_counted: upload.take().is_some() };
+        let answer = respond(&head, route, payload, client, &api).await;
         if !is_read {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response::of(answer, &head, headers, &api))
     });
     ResponseFuture { response, may_wait }
+}
+
+/// Counts a long body from its announcement on, because it takes its memory then.
+fn count_upload(
+    head: &Head,
+    route: &Route,
+    from: SocketAddr,
+    len: u64,
+    api: &Api,
+) -> Option<OpenRequest> {
+    if len <= CONNECTION_LEN as u64 || body_limit(route, api).max < len {
+        return None;
+    }
+    let (query, token) = acl::split_token(head.text(Field::Query));
+    let request = Request {
+        token: token.as_ref().map(Secret::borrowed).or_else(|| head.token().map(Secret)),
+        remote: Some(from.ip()),
+        ..Request::new(head.method, head.text(Field::Path), &query, Bytes::new())
+    };
+    Some(OpenRequest::of_upload(
+        &api.agent,
+        &request,
+        route,
+        head.text(Field::UserAgent),
+        len as usize,
+    ))
 }
 
 fn body_limit(route: &Route, api: &Api) -> BodyLimit {
@@ -99,8 +138,7 @@ async fn respond(
     head: &Head,
     mut route: Route,
     payload: Payload,
-    from: SocketAddr,
-    is_spare: bool,
+    client: Client,
     api: &Arc<Api>,
 ) -> Streamed {
     let admission = &api.agent.protection().admission;
@@ -113,7 +151,7 @@ async fn respond(
         route = Route::of(head.method, path);
     }
     let (query, token) = acl::split_token(head.text(Field::Query));
-    let (parameters, sender) = (head.parameters(&query), head.sender());
+    let (parameters, sender) = (parameters(head, &query, &route, api), head.sender());
     let body = if let Payload::Read(it) = &payload { it.clone() } else { Bytes::new() };
     let is_page = route.is_web_interface();
     let token = if is_page { ui::token(&path, head, &body, api).or(token) } else { token };
@@ -121,7 +159,7 @@ async fn respond(
     let method = if is_page && head.method == Method::Head { Method::Get } else { head.method };
     let mut request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| head.token().map(Secret)),
-        remote: Some(from.ip()),
+        remote: Some(client.address.ip()),
         forwarded_for: head.forwarded_for(),
         wants_text: head.wants_text(),
         ..Request::new(method, &path, &parameters, body)
@@ -130,10 +168,16 @@ async fn respond(
     if request.token.is_none() && route.kind == Kind::Flags {
         request.token = head.get(Field::ApiKey).filter(|it| !it.is_empty()).map(Secret);
     }
+    let program = sender.user_agent.unwrap_or_default();
+    let mut counted =
+        CountedRequest::begin(&api.agent, &request, &route, traffic::Origin::Local, program);
+    if client.is_body_counted {
+        counted.omit_body();
+    }
     let result = {
         let answering = pin!(async {
             let spare = &api.agent.shared().edge.spare_requests;
-            let place = if is_spare { lock(spare).admit(&request) } else { Ok(None) };
+            let place = if client.is_spare { lock(spare).admit(&request) } else { Ok(None) };
             let _place = place.map_err(|_| api.agent.budget().refuse(Purpose::Connections))?;
             if let Payload::Refused(error) = payload {
                 return Err(*error);
@@ -157,17 +201,33 @@ async fn respond(
             api.agent.meter().time_request(&route, head.method, api.agent.now().since(start));
             answer
         });
-        guard(&api.agent, &request, Origin::Client(from, &sender), answering).await
+        guard(&api.agent, &request, Origin::Client(client.address, &sender), answering).await
     };
     let mut answer = result.unwrap_or_else(|it| Response::from(it).into());
-    let response = &mut answer.response;
+    complete(&mut answer.response, &request, head, api);
+    counted.on_response(&route, &answer.response);
+    answer.rest = answer.rest.map(|it| counted.with_rest(it));
+    answer
+}
+
+/// Adds what only the client's own agent knows to a response.
+fn complete(response: &mut Response, request: &Request<'_>, head: &Head, api: &Api) {
     response.mark_filtered_events();
     response.redirect_with(head.text(Field::Query));
-    flags::revalidate(&request, head.text(Field::IfNoneMatch), response);
-    admission.invite(&request, response);
+    flags::revalidate(request, head.text(Field::IfNoneMatch), response);
+    api.agent.protection().admission.invite(request, response);
     if 500 <= response.status {
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
-    debug!(target: "tribune_io::edge::http", method = %head.method.name(), path = without_acl_id(&path), status = response.status, "answered a request");
-    answer
+}
+
+/// The parameters of a request, with those that stand for its headers or for settings of this agent.
+fn parameters<'a>(head: &Head, query: &'a str, route: &Route, api: &Api) -> Cow<'a, str> {
+    let parameters = head.parameters(query);
+    if route.kind == Kind::DnsStatus
+        && let Some(settings) = api.agent.shared().edge.dns.get()
+    {
+        return dns::with_settings(&parameters, &settings.get(), &api.agent.view().context).into();
+    }
+    parameters
 }

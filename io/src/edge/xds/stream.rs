@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use crate::edge::traffic::OpenRequest;
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use h2::{RecvStream, SendStream};
@@ -17,10 +18,11 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 use tribune_api::error::Error;
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
+use tribune_api::traffic::{Access, Origin, Protocol};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::admission::Claim;
-use tribune_xds::{Code, End, PATH, Requests, StreamId};
+use tribune_xds::{Code, End, Interest, PATH, Requests, StreamId};
 
 use super::authority::with_plain_authority;
 use super::server::Server;
@@ -134,6 +136,8 @@ struct Open<'a> {
     wake: Arc<Notify>,
     requests: Requests,
     reservation: Reservation,
+    /// What the stream follows, and its place in the traffic of the agent.
+    counted: Option<(Interest, OpenRequest)>,
 }
 
 impl<'a> Open<'a> {
@@ -145,7 +149,16 @@ impl<'a> Open<'a> {
             StreamId(state.last_stream)
         });
         let reservation = server.api.agent.budget().record(Purpose::Queries, 0);
-        Self { server, id, from, token, wake, requests: Requests::default(), reservation }
+        Self {
+            server,
+            id,
+            from,
+            token,
+            wake,
+            requests: Requests::default(),
+            reservation,
+            counted: None,
+        }
     }
 
     /// Passes requests to the machine, and its updates to the client. Ends with `None` if the stream has broken.
@@ -170,6 +183,9 @@ impl<'a> Open<'a> {
                     let rank = Rank::of_len(update.len());
                     if !budget.hold(&mut update, Some(rank)) {
                         return Err(exhausted(budget.refuse(Purpose::Answers)));
+                    }
+                    if let Some((_, open)) = &self.counted {
+                        open.add_bytes(update.len());
                     }
                     output.send_data(update, false).map_err(|_| None)?;
                 }
@@ -213,7 +229,28 @@ impl<'a> Open<'a> {
         let len = STREAM_LEN + len + self.requests.memory_len();
         self.reservation.grow_to(Rank::Urgent, len + shared).map_err(exhausted)?;
         self.reservation.resize(len);
+        self.count();
         Ok(())
+    }
+
+    /// Counts the stream for the services that it follows now. A client confirms each change of these.
+    fn count(&mut self) {
+        let Some(interest) = self.server.lock().machine.interest(self.id) else { return };
+        if self.counted.as_ref().is_some_and(|it| it.0 == interest) {
+            return;
+        }
+        let access = Access {
+            origin: Origin::Local,
+            protocol: Protocol::Xds,
+            // A Unix socket has no port.
+            address: (self.from.port() != 0).then(|| self.from.ip()),
+            token: interest.token.as_ref().map(Secret::borrowed),
+            accessor: interest.accessor,
+            program: &interest.program,
+            targets: &interest.targets,
+        };
+        let open = OpenRequest::new(&self.server.api.agent, &access);
+        self.counted = Some((interest, open));
     }
 }
 

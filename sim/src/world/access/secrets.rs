@@ -47,7 +47,7 @@ impl Access {
             rpc::Request::Tracked(it) => (&it.0.token, it.0.remote),
             rpc::Request::Query(it) => (&it.token, None),
             rpc::Request::Dns(it) => (&it.token, None),
-            rpc::Request::Report | rpc::Request::ReportFor(_) => return,
+            rpc::Request::Report | rpc::Request::ReportFor(_) | rpc::Request::Survey(_) => return,
         };
         let now = self.indexes();
         let began = user_at(client).map_or(now, |it| self.requests[it].indexes);
@@ -87,7 +87,10 @@ fn without_tokens(call: &Call) -> Bytes {
             rpc::Request::Tracked(it) => (it.0.token, it.0.body) = Default::default(),
             rpc::Request::Dns(it) => it.token = None,
             rpc::Request::Query(it) => it.token = None,
-            rpc::Request::Http(_) | rpc::Request::Report | rpc::Request::ReportFor(_) => {}
+            rpc::Request::Http(_)
+            | rpc::Request::Report
+            | rpc::Request::ReportFor(_)
+            | rpc::Request::Survey(_) => {}
         }
     }
     cbor::encode(&call)

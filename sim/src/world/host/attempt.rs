@@ -105,7 +105,11 @@ impl World {
                 (it.route(), IncomingRequest::OwnedHttp(it))
             }
             Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
-            Request::Tracked(_) | Request::Dns(_) | Request::Report | Request::ReportFor(_) => {
+            Request::Tracked(_)
+            | Request::Dns(_)
+            | Request::Report
+            | Request::ReportFor(_)
+            | Request::Survey(_) => {
                 unreachable!("{request:?} has no exchange")
             }
         };

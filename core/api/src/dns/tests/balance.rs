@@ -21,16 +21,16 @@ fn instance(zone: u8, number: u8) -> Registration {
     it
 }
 
-fn entry(fields: &Value) -> Command {
+pub(super) fn entry(fields: &Value) -> Command {
     mesh::Command::SetEntry { entry: config::parse(fields).unwrap().into(), cas: None }.into()
 }
 
-fn prefer_zone() -> Command {
+pub(super) fn prefer_zone() -> Command {
     let policy = json!({ "Mode": "failover" });
     entry(&json!({ "Kind": "service-resolver", "Name": "web", "PrioritizeByLocality": policy }))
 }
 
-fn apply(store: &mut Store, command: impl Into<Command>) {
+pub(super) fn apply(store: &mut Store, command: impl Into<Command>) {
     store.apply(store.index().next(), &command.into().into());
 }
 

@@ -49,7 +49,10 @@ impl AgentCall {
                 needs.read(Resource::Agent, node);
             }
             Self::Leave | Self::Reload | Self::SetToken(..) => needs.write(Resource::Agent, node),
-            Self::Host { .. } | Self::Diagnose { .. } => needs.read(Resource::Operator, ""),
+            Self::Host { .. } | Self::Diagnose { .. } | Self::Refusals => {
+                needs.read(Resource::Operator, "");
+            }
+            Self::Traffic(call) => call.needs(needs),
             Self::Maintenance { .. } => needs.write(Resource::Node, node),
             Self::Service(ServiceRead { id, .. }) | Self::HealthById { id, .. } => {
                 service(id, Access::Read, needs);

@@ -6,6 +6,7 @@ use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
 use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, needs, render};
 use crate::limits::{Exceeded, Steps};
+use crate::traffic::Report;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 use crate::wire::json::Json;
@@ -48,8 +49,7 @@ pub fn perform_within(
     facts: impl FnOnce(&LocalServices) -> NodeFacts,
     (now, len_max): (Instant, usize),
 ) -> (Response, Option<ChangeSeq>) {
-    // Indenting makes a longer copy.
-    let len_max = |pretty| if pretty { len_max / 3 } else { len_max };
+    let len_max = |pretty| if pretty { len_max / 3 } else { len_max }; // Indenting makes a longer copy.
     let read = |response| (response, None);
     let sees = |(resource, name): (Resource, &str)| {
         visibility.permits(resource, name.as_bytes(), Access::Read)
@@ -110,7 +110,9 @@ pub fn perform_within(
         AgentCall::UpdateTtl { id, status, output } => {
             changed(local.update_check(now, &id, status, &output))
         }
+        AgentCall::Refusals => read(Report::of_refusals(local).response()),
         AgentCall::Metrics(_)
+        | AgentCall::Traffic(_)
         | AgentCall::Log(_)
         | AgentCall::Host { .. }
         | AgentCall::Xds { .. }

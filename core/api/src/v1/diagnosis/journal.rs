@@ -27,6 +27,8 @@ pub struct Journal {
     pub(super) is_log_incomplete: bool,
     /// When the agent at each address has last shown a certificate of an unknown authority.
     pub(super) foreign_authorities: BTreeMap<SocketAddr, Instant>,
+    /// A sentence about the heaviest caller of the last minute.
+    pub(super) heaviest_caller: Option<String>,
 }
 
 /// Why the other agents refuse an agent.
@@ -72,6 +74,11 @@ impl Journal {
     /// Stores whether the other agents refuse this one.
     pub const fn set_exclusion(&mut self, exclusion: Option<Exclusion>) {
         self.exclusion = exclusion;
+    }
+
+    /// Stores the result of [`Traffic::heaviest_caller`](crate::traffic::Traffic::heaviest_caller).
+    pub fn set_heaviest_caller(&mut self, sentence: Option<String>) {
+        self.heaviest_caller = sentence;
     }
 
     /// The agent at `address` has shown a certificate of an unknown authority.

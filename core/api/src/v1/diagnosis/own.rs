@@ -46,7 +46,7 @@ impl Journal {
         findings.extend(gossip_key(node, &recent));
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
-        findings.extend(memory(node, &recent, process));
+        findings.extend(memory(node, &recent, process, self.heaviest_caller.as_deref()));
         findings.extend(stats.engine_error.as_ref().map(|it| engine_unreachable(node, it)));
         findings.extend(views(stats));
         if findings.iter().any(|it| it.is_halt() && it.subject == node) {
@@ -307,13 +307,18 @@ fn certificates(stats: &Stats, process: &ProcessStats) -> Vec<Finding> {
         .collect()
 }
 
-fn memory(node: &str, recent: &Measures, process: &ProcessStats) -> Option<Finding> {
+fn memory(
+    node: &str,
+    recent: &Measures,
+    process: &ProcessStats,
+    heaviest_caller: Option<&str>,
+) -> Option<Finding> {
     let count = Some(recent.count(Counter::MemoryRefused)).filter(|it| *it != 0)?;
     let account = &process.resources.account;
     let used = Purpose::ALL.into_iter().filter(|it| 1 << 20 <= account.used(*it));
     let used: Vec<_> =
         used.map(|it| format!("{} MiB for {}", account.used(it) >> 20, it.name())).collect();
-    let problem = format!(
+    let mut problem = format!(
         "{node} has recently refused {count} requests for lack of memory. Of its budget of {} MiB, it now uses {}.{}",
         account.max() >> 20,
         if used.is_empty() { "less than 1 MiB".to_owned() } else { used.join(", ") },
@@ -322,8 +327,9 @@ fn memory(node: &str, recent: &Measures, process: &ProcessStats) -> Option<Findi
             .map(|it| format!(" The process has {} MiB left.", it >> 20))
             .unwrap_or_default()
     );
-    let advice = "Find the clients that ask for large answers at once or do not read them, or give the agent more \
-                  memory. If limits.requests_max_size is set, raise it.";
+    problem.extend(heaviest_caller.map(|it| format!(" {it}")));
+    let advice = "With `tribune top`, find the clients that ask for large answers at once or do not read them, or give \
+                  the agent more memory. If limits.requests_max_size is set, raise it.";
     Some(Warning.finding("memory_full", node, problem, advice))
 }
 

@@ -24,7 +24,7 @@ use tribune_state::{Reader, Snapshot, Status};
 
 use self::cause::Cause;
 use super::Severity::Notice;
-use super::{Finding, list};
+use super::{Finding, REGISTRATION_REFUSED, list};
 use crate::cached::is_local;
 use crate::endpoint::Listing;
 use crate::plan::Context;
@@ -166,6 +166,11 @@ impl Finding {
     /// The finding for a caller with these permissions. The cause of a service's failure quotes its checks.
     #[must_use]
     pub fn shown_to(self, permissions: &Permissions) -> Self {
+        if self.kind == REGISTRATION_REFUSED && !permissions.reads_all(&[Resource::Service]) {
+            let problem = format!("The servers refuse changes of {}.", self.subject);
+            let advice = "`tribune services list` shows those of the services that you may read.";
+            return self.severity.finding(&self.kind, &self.subject, problem, advice);
+        }
         if !self.is_about_service() {
             return self;
         }

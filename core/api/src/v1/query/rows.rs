@@ -46,6 +46,11 @@ pub struct RemoteQuery {
 }
 
 impl RemoteQuery {
+    /// The service that it selects.
+    pub fn service(&self) -> &str {
+        &self.rules.service
+    }
+
     /// The read that answers the query. Its answer contains [`Rows`].
     pub fn read(self, visibility: Visibility) -> Read {
         let execution = Execution {

@@ -182,7 +182,7 @@ pub(super) fn problems<'a>(checks: impl Iterator<Item = (&'a str, &'a Check)>) -
 }
 
 /// The first line of a check's output, or else its name. For maintenance, what the operator wrote.
-pub(super) fn reason(check: &Check) -> &str {
+pub(crate) fn reason(check: &Check) -> &str {
     if aggregate([check]) == Status::Maintenance {
         return &check.notes;
     }

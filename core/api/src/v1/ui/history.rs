@@ -28,7 +28,7 @@ pub(super) fn check_row<'a>(check: &'a Check, cx: &QueryContext<'_>) -> CheckRow
 }
 
 /// When the status of a check last changed, as far as the history goes back.
-pub(super) fn last_change(check: &Check, cx: &QueryContext<'_>) -> Option<WallTime> {
+pub(crate) fn last_change(check: &Check, cx: &QueryContext<'_>) -> Option<WallTime> {
     let owner = &check.service_name;
     let is_same = |it: &&HealthChange| it.node == check.node && it.check == check.id;
     let last = if owner.is_empty() {

@@ -11,6 +11,7 @@
 mod acl;
 mod cluster;
 mod condition;
+mod consumers;
 mod datacenters;
 mod failure;
 mod flags;
@@ -18,6 +19,7 @@ mod folder;
 mod form;
 mod frame;
 mod history;
+mod instance;
 mod instances;
 mod keys;
 mod leader;
@@ -43,15 +45,20 @@ use tribune_base::time::WallTime;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
 pub use tribune_ui::page::RaftLog;
-use tribune_ui::{Action, Done, Health, Links, List, Order, Section, instance_anchor, key_path};
+use tribune_ui::{Action, Done, Health, Links, List, Order, Section, key_path};
 
 use self::acl::AclPage;
+pub(crate) use self::consumers::{ConsumersPage, same_consumers};
 pub use self::failure::{explain, is_local, without_datacenter, without_leader};
 use self::flags::FlagsPage;
 pub use self::form::Form;
+pub(crate) use self::frame::reason;
+pub(crate) use self::history::last_change;
+use self::instance::InstancePage;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
 use self::question::Subject;
+pub(crate) use self::service::host;
 pub use self::session::Session;
 use self::sign_on::SIGN_ON;
 pub use self::sign_on::SignOn;
@@ -105,6 +112,7 @@ impl Place {
 enum Page {
     Services(List),
     Service(String, List),
+    Instance(InstancePage),
     Nodes(List),
     Node(String),
     Keys(KeysPage),
@@ -142,6 +150,7 @@ impl Evaluate for Query {
             | Page::Question(..)
             | Page::Asset(_) => catalog::Topic::All.into(),
             Page::Service(name, _) => catalog::Topic::health(name).into(),
+            Page::Instance(page) => catalog::Topic::health(&page.service).into(),
             Page::Node(name) => catalog::Topic::node_checks(name).into(),
             Page::Keys(page) => page.topic(),
             Page::Flags(page) => page.topic(),
@@ -163,6 +172,7 @@ impl Evaluate for Query {
         let (status, html) = match &self.page {
             Page::Services(list) => (200, services::render(self.place, list, cx)),
             Page::Service(name, list) => service::render(self.place, name, list, cx),
+            Page::Instance(page) => page.render(self.place, cx),
             Page::Nodes(list) => (200, nodes::render(self.place, list, cx)),
             Page::Node(name) => node::render(self.place, name, cx),
             Page::Keys(page) => return page.answer(self.place, cx),
@@ -232,6 +242,9 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     {
         return Ok(Plan::Answer(unchanging(asset)));
     }
+    if let Some(plan) = consumers::plan(ask, &path) {
+        return Ok(plan);
+    }
     if let Some(plan) = ask.other_datacenter(&path.datacenter) {
         return Ok(plan);
     }
@@ -246,6 +259,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
             Page::Question(subject, action)
         }
         ("services", "") => Page::Services(list(ask)?),
+        ("services", _) if let Some(page) = InstancePage::parse(&path) => Page::Instance(page),
         ("services", _) => Page::Service(path.name(), list(ask)?),
         ("nodes", "") => Page::Nodes(list(ask)?),
         ("nodes", _) => Page::Node(path.name()),
@@ -290,13 +304,8 @@ fn read(ask: &Ask<'_>, depth: usize, page: Page) -> Result<Plan, Error> {
 /// The link to the page with the content that the original has at `path`, if that is another page.
 fn moved_page(path: &Path<'_>) -> Option<String> {
     let links = Links::new(path.depth, &path.datacenter);
-    let segments: Vec<_> =
-        path.rest.split('/').map(|it| percent_decode_str(it).decode_utf8_lossy()).collect();
-    match (path.section, &segments[..]) {
-        ("services", [_, tab, node, id, ..]) if tab == "instances" => {
-            Some(format!("{}#{}", links.node(node), instance_anchor(id)))
-        }
-        ("acls", [only]) if only.is_empty() => Some(links.section(Section::Access)),
+    match (path.section, path.rest) {
+        ("acls", "") => Some(links.section(Section::Access)),
         ("overview", _) => Some(links.section(Section::Cluster)),
         ("kv", _) if path.depth == 1 => Some(links.section(Section::Keys)),
         ("flags", _) if path.depth == 1 => Some(links.section(Section::Flags)),

@@ -112,7 +112,7 @@ pub(super) fn changes<'a>(
     cx.snapshot.service_history(name).chain(of_nodes).collect()
 }
 
-fn instance<'a>(
+pub(super) fn instance<'a>(
     it: &HealthInstance<'a>,
     history: &[&'a HealthChange],
     cx: &QueryContext<'_>,
@@ -123,23 +123,31 @@ fn instance<'a>(
         change.node == node.name && (change.service.is_empty() || change.service_id == service.id)
     });
     let own: Vec<_> = own.collect();
-    let host = if service.address.is_empty() { &node.address } else { &service.address };
     let last = own.iter().map(|it| it.at).max();
     Instance {
         id: &service.id,
         object: object(&node.name, &service.id),
         node: &node.name,
-        address: match service.port {
-            0 => host.clone(),
-            port if host.contains(':') => format!("[{host}]:{port}"),
-            port => format!("{host}:{port}"),
-        },
+        address: with_port(host(it), service.port),
         health: health(aggregate(it.checks.iter().copied())),
         checks: it.checks.len(),
         failing: failing().map(|it| check_row(it, cx)).collect(),
         version: version(it),
         day: day(Some(service.create), &own, failing(), cx),
         changed: last.max(cx.snapshot.time_of(service.modify)),
+    }
+}
+
+/// The address of an instance, or else that of its node.
+pub(crate) fn host<'a>(it: &HealthInstance<'a>) -> &'a str {
+    if it.service.address.is_empty() { &it.node.address } else { &it.service.address }
+}
+
+pub(super) fn with_port(host: &str, port: i64) -> String {
+    match port {
+        0 => host.to_owned(),
+        port if host.contains(':') => format!("[{host}]:{port}"),
+        port => format!("{host}:{port}"),
     }
 }
 

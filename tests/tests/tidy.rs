@@ -235,6 +235,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "serde",
             "serde_json",
             "similar",
+            "strsim",
             "tar",
             "thiserror",
             "tokio",

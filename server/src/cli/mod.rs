@@ -9,6 +9,7 @@ mod catalog;
 mod chart;
 mod completion;
 mod config;
+mod consumers;
 mod containers;
 mod debug;
 mod delivery;
@@ -46,6 +47,7 @@ mod shim;
 mod snapshot;
 mod sync;
 mod tls;
+mod top;
 mod unknown;
 mod validate;
 mod version;
@@ -133,7 +135,7 @@ enum Command {
     Ready(ready::Ready),
     Reload(reload::Reload),
     Rtt(rtt::Rtt),
-    /// Register and deregister services with the local agent
+    /// List and show services, and register them with the local agent
     #[command(subcommand)]
     Services(service::Services),
     /// Save, restore and inspect backups of the servers' state
@@ -146,6 +148,7 @@ enum Command {
     /// Create a certificate authority and certificates
     #[command(subcommand)]
     Tls(tls::Tls),
+    Top(top::Top),
     Validate(validate::Validate),
     Version(version::Version),
     Watch(watch::Watch),
@@ -268,6 +271,7 @@ impl Command {
             Self::Sync(command) => command.run(terminal),
             Self::Template(command) => return command.run(terminal),
             Self::Tls(command) => command.run(terminal),
+            Self::Top(command) => command.run(terminal),
             Self::Validate(command) => command.run(terminal),
             Self::Version(command) => command.run(terminal),
             Self::Watch(command) => command.run(terminal),

@@ -1,4 +1,6 @@
-//! `tribune services`: register and deregister with the local agent.
+//! `tribune services`, and its commands that register and deregister with the local agent.
+
+mod status;
 
 use std::path::Path;
 
@@ -12,18 +14,22 @@ use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
 use crate::config;
 
-/// Register and deregister services with the local agent
+/// List and show services, and register them with the local agent
 #[derive(Debug, Subcommand)]
 pub(crate) enum Services {
     Deregister(Deregister),
+    List(status::List),
     Register(Register),
+    Show(status::Show),
 }
 
 impl Services {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Deregister(command) => command.run(terminal),
+            Self::List(command) => command.run(terminal),
             Self::Register(command) => command.run(terminal),
+            Self::Show(command) => command.run(terminal),
         }
     }
 }

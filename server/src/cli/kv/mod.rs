@@ -26,6 +26,7 @@ use crate::client::kv::{Pair, cleaned, path};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Kv {
     Apply(apply::Apply),
+    Consumers(super::consumers::OfKeys),
     Delete(delete::Delete),
     Diff(history::Diff),
     Export(export::Export),
@@ -41,6 +42,7 @@ impl Kv {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Apply(command) => command.run(terminal),
+            Self::Consumers(command) => command.run(terminal),
             Self::Delete(command) => command.run(terminal),
             Self::Diff(command) => command.run(terminal),
             Self::Export(command) => command.run(terminal),

@@ -1,0 +1,327 @@
+//! `tribune services list` and `tribune services show`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tribune_api::traffic::{Consumers, Refusal, Refusals, period_text};
+
+use crate::cli::client::{Client, Reply, RequestError};
+use crate::cli::config::open;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal};
+use crate::cli::{consumers, table};
+
+/// List the services, with the number of their instances that DNS returns
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    /// The format of the output.
+    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
+    format: String,
+    #[command(flatten)]
+    target: Target,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+/// Show the instances of a service, whether DNS returns each or why not, and who uses the service
+#[derive(Args, Debug)]
+pub(crate) struct Show {
+    /// Do not ask all agents who uses the service.
+    #[arg(long)]
+    no_consumers: bool,
+    /// The format of the output.
+    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
+    format: String,
+    #[command(flatten)]
+    target: Target,
+    /// The name of the service.
+    #[arg(value_name = "NAME")]
+    args: Vec<String>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Summary {
+    name: String,
+    instances: usize,
+    passing: usize,
+    #[serde(rename = "InDNS")]
+    in_dns: usize,
+    reason: Option<Reason>,
+    /// The instances whose registration or changes the servers refuse.
+    #[serde(default)]
+    refused: usize,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Service {
+    name: String,
+    agent: String,
+    #[serde(rename = "DNSName")]
+    dns_name: Option<String>,
+    instances: Vec<Instance>,
+    has_hidden_instances: bool,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Instance {
+    #[serde(rename = "ID")]
+    id: String,
+    node: String,
+    address: String,
+    port: i64,
+    zone: String,
+    status: String,
+    records: Vec<String>,
+    reason: Option<Reason>,
+    /// Why the servers refuse changes of an instance that is in the catalog.
+    #[serde(default)]
+    refusal: Option<String>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Reason {
+    kind: String,
+    text: String,
+    since: Option<String>,
+}
+
+impl List {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        if let Some(first) = self.args.first() {
+            return Err(
+                format!("Unexpected argument {first:?}. Use `tribune services show NAME`").into()
+            );
+        }
+        let client = open(&self.target, terminal)?;
+        let failed = |error| format!("Error listing the services: {error}");
+        let reply =
+            read(&client, "/v1/dns/services", terminal).and_then(Reply::ok).map_err(failed)?;
+        let is_filtered = reply.is_filtered;
+        let listed: Vec<Summary> = reply.json().map_err(failed)?;
+        // The servers themselves are always a service.
+        if is_filtered || listed.is_empty() {
+            terminal.note("The list has only what this token may read. That needs service:read and node:read.");
+        }
+        let mut services: BTreeMap<_, _> =
+            listed.into_iter().map(|it| (it.name.to_ascii_lowercase(), it)).collect();
+        for refusal in refusals(&client, terminal) {
+            let new = || Summary { name: refusal.service.clone(), ..Summary::default() };
+            let service = services.entry(refusal.service.to_ascii_lowercase()).or_insert_with(new);
+            service.refused += 1;
+            service.reason = Some(Reason::refused(&refusal));
+        }
+        if self.format == "json" {
+            terminal.line(format!("{:#}", json!(Vec::from_iter(services.values()))));
+            return Ok(());
+        }
+        let row = |it: Summary| {
+            let numbers = [it.instances, it.passing, it.in_dns].map(|it| it.to_string());
+            [it.name].into_iter().chain(numbers).chain(it.reason.map(|it| it.text)).collect()
+        };
+        let titles = ["Service", "Instances", "Passing", "In DNS", "First problem"];
+        terminal.line(table::titled(&titles, services.into_values().map(row)));
+        Ok(())
+    }
+}
+
+impl Show {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let name = match &self.args[..] {
+            [name] if !name.is_empty() => name,
+            _ => return Err(Failure::new("Name one service, after the flags")),
+        };
+        let client = open(&self.target, terminal)?;
+        let service =
+            read(&client, &format!("/v1/dns/service/{name}"), terminal).and_then(Reply::json);
+        let mut service: Service =
+            service.map_err(|error| format!("Error reading the service: {error}"))?;
+        for refusal in refusals(&client, terminal) {
+            service.add(refusal);
+        }
+        if service.has_hidden_instances {
+            terminal
+                .note("The service has instances on nodes for which this token lacks node:read.");
+        }
+        let is_unknown = service.instances.is_empty() && !service.has_hidden_instances;
+        let is_json = self.format == "json";
+        if !is_json && !service.instances.is_empty() {
+            service.print(terminal);
+        }
+        // A service that is gone may still have consumers.
+        let used_by = (!self.no_consumers).then(|| used_by(&client, name));
+        if is_json {
+            let mut all = json!(service);
+            all["UsedBy"] = json!(used_by.as_ref().and_then(|it| it.as_ref().ok()));
+            terminal.line(format!("{all:#}"));
+        }
+        match used_by {
+            Some(Err(error)) if is_json || is_unknown => terminal.note(error),
+            Some(Err(error)) => terminal.line(format!("\n{error}")),
+            Some(Ok(found)) if is_json || is_unknown && found.consumers.is_empty() => {}
+            Some(Ok(found)) => {
+                terminal.line(if is_unknown { "Asked for by" } else { "\nUsed by" });
+                consumers::print(&found, terminal);
+            }
+            None => {}
+        }
+        if is_unknown { Err(unknown(&client, name)) } else { Ok(()) }
+    }
+}
+
+impl Service {
+    /// Adds what an agent says about an instance, if that is one of this service.
+    fn add(&mut self, refusal: Refusal) {
+        if !refusal.service.eq_ignore_ascii_case(&self.name) {
+            return;
+        }
+        let is_same =
+            |it: &&mut Instance| it.id == refusal.id && it.node.eq_ignore_ascii_case(&refusal.node);
+        if let Some(instance) = self.instances.iter_mut().find(is_same) {
+            instance.refusal = Some(refusal.reason);
+            return;
+        }
+        let reason = Some(Reason::refused(&refusal));
+        self.instances.push(Instance {
+            id: refusal.id,
+            node: refusal.node,
+            reason,
+            ..Instance::default()
+        });
+    }
+
+    fn print(&self, terminal: &mut Terminal<'_>) {
+        let count = self.instances.iter().filter(|it| it.reason.is_none()).count();
+        let (name, total) = (self.dns_name.as_ref().unwrap_or(&self.name), self.instances.len());
+        let noun = if total == 1 { "instance" } else { "instances" };
+        terminal.item(format!("{name}: {count} of {total} {noun} in DNS at {}", self.agent));
+        let titles = ["ID", "Node", "Address", "Zone", "Status", "In DNS"];
+        terminal.line(format!(
+            "\n{}",
+            table::titled(&titles, self.instances.iter().map(Instance::row))
+        ));
+        for Instance { id, node, refusal, .. } in &self.instances {
+            if let Some(reason) = refusal {
+                terminal.item(format!("{id} on {node} may be out of date, because the servers refuse its changes: {reason}"));
+            }
+        }
+    }
+}
+
+impl Instance {
+    fn row(&self) -> Vec<String> {
+        let address = match (self.port, &self.address) {
+            (0, host) => host.clone(),
+            (port, host) if host.contains(':') => format!("[{host}]:{port}"),
+            (port, host) => format!("{host}:{port}"),
+        };
+        let in_dns = match &self.reason {
+            Some(reason) => format!("no{}: {}", reason.duration(), reason.text),
+            None if self.records == ["SRV"] => {
+                "only in SRV records, because its address is a name".into()
+            }
+            None if self.records.iter().any(|it| it == "CNAME") => {
+                "yes, as an alias, because its address is not an IP address".into()
+            }
+            None if !self.records.iter().any(|it| it == "SRV") => {
+                "yes, but not in SRV records".into()
+            }
+            None if self.status == "critical" => {
+                "yes, because too many instances have failed".into()
+            }
+            None => "yes".to_owned(),
+        };
+        let cells = [
+            self.id.clone(),
+            self.node.clone(),
+            address,
+            self.zone.clone(),
+            self.status.clone(),
+            in_dns,
+        ];
+        cells.map(|it| if it.is_empty() { "-".to_owned() } else { it }).to_vec()
+    }
+}
+
+impl Reason {
+    fn refused(refusal: &Refusal) -> Self {
+        let text = format!("the servers refuse the registration: {}", refusal.reason);
+        Self { kind: "refused".to_owned(), text, since: None }
+    }
+
+    /// For how long it has been so, after a comma. Empty if that is unknown.
+    fn duration(&self) -> String {
+        let Some(since) = self.since.as_deref().and_then(tribune_api::history::parse_time) else {
+            return String::new();
+        };
+        format!(
+            ", for {}",
+            period_text(tribune_io::clock::wall().0.saturating_sub(since.0) / 1_000)
+        )
+    }
+}
+
+/// Reads the newest state. Without a leader, it reads the last one that a server knows, as DNS does.
+fn read(client: &Client, path: &str, terminal: &mut Terminal<'_>) -> Result<Reply, RequestError> {
+    let leader = client.get("/v1/status/leader", &[]).and_then(Reply::json::<String>);
+    if !leader?.is_empty() {
+        return client.get(path, &[]);
+    }
+    terminal.note("The cluster has no leader, so this is the last state that a server knows.");
+    client.get(path, &[("stale", "")])
+}
+
+/// The instances that agents have and the servers refuse. A note says if there may be others.
+fn refusals(client: &Client, terminal: &mut Terminal<'_>) -> Vec<Refusal> {
+    const LACKING: &str = "The answer may lack registrations that the servers refuse";
+    match client.get("/v1/catalog/refused", &[]).and_then(Reply::json::<Refusals>) {
+        Ok(found) => {
+            if found.missing_agents != 0 {
+                terminal
+                    .note(format!("{LACKING}: {} agents have not answered.", found.missing_agents));
+            } else if found.truncated {
+                terminal.note(format!("{LACKING}: there are too many."));
+            }
+            found.instances
+        }
+        Err(error) => {
+            terminal.note(format!("{LACKING}: {error}"));
+            Vec::new()
+        }
+    }
+}
+
+fn used_by(client: &Client, service: &str) -> Result<Consumers, String> {
+    let reply = client.get(&format!("/v1/operator/consumers/service/{service}"), &[]);
+    reply.and_then(Reply::json).map_err(|error| match error.is_forbidden() {
+        true => "Its consumers are unknown: only a token with operator:read sees them.".to_owned(),
+        false => format!("Its consumers are unknown: {error}"),
+    })
+}
+
+/// The failure for a name without instances. It suggests the most similar names.
+fn unknown(client: &Client, name: &str) -> Failure {
+    let services = client.get("/v1/catalog/services", &[]).and_then(Reply::json);
+    let services: BTreeMap<String, serde_json::Value> = services.unwrap_or_default();
+    let wanted = name.to_lowercase();
+    let mut similar = Vec::new();
+    for candidate in services.keys() {
+        let lower = candidate.to_lowercase();
+        let score = strsim::jaro_winkler(&wanted, &lower);
+        if 0.8 < score || lower.contains(&wanted) || wanted.starts_with(&format!("{lower}.")) {
+            similar.push((score, format!("{candidate:?}")));
+        }
+    }
+    similar.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let similar: Vec<_> = similar.into_iter().take(3).map(|it| it.1).collect();
+    let hint = match &similar[..] {
+        [] => "`tribune services list` shows all.".to_owned(),
+        names => format!("Did you mean {}?", names.join(" or ")),
+    };
+    format!("No service has the name {name:?}. {hint}").into()
+}

@@ -450,6 +450,15 @@ impl Agent {
         }
     }
 
+    /// Creates a token with this description and these rules. Returns its secret.
+    pub fn new_token(&self, description: &str, rules: &str) -> String {
+        let policy = serde_json::json!({ "Name": description, "Rules": rules });
+        assert_eq!(self.put("/v1/acl/policy", policy.to_string()).status, 200);
+        let token = serde_json::json!({ "Description": description, "Policies": [{ "Name": description }] });
+        let token = self.put("/v1/acl/token", token.to_string()).json();
+        token["SecretID"].as_str().expect("a token has a secret").to_owned()
+    }
+
     /// Returns the resident memory of the process in bytes, without the pages of the program's file.
     pub fn resident(&self) -> u64 {
         let id = self.pid();

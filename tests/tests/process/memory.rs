@@ -369,7 +369,9 @@ fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
         });
         assert!(io::copy(&mut stalled, &mut io::sink()).unwrap_or_default() < whole.len() as u64);
     }
-    assert!(server.get("/v1/operator/diagnose").text().contains("memory_full"));
+    let diagnosis = server.get("/v1/operator/diagnose").text().to_owned();
+    assert!(diagnosis.contains("memory_full"), "{diagnosis}");
+    assert!(diagnosis.contains("its heaviest caller (127.0.0.1, HTTP"), "{diagnosis}");
 }
 
 /// Without a quota, the state takes the memory that the watchers had when they were admitted.

@@ -25,6 +25,8 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
         ("services", "refused"),
         ("services/web", "refused"),
         ("services/wet", "No service"),
+        ("services/web/instances/n9/web", "10.0.0.9:80"),
+        ("services/web?consumers", "1 of 1 agents answered"),
         ("nodes", "n9"),
         ("nodes/n9", "10.0.0.9"),
         ("kv/app/", "limits.json"),

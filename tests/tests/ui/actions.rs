@@ -150,3 +150,34 @@ fn a_form_cannot_use_a_blocked_endpoint() {
     browser.act("Start maintenance", "", "blocked");
     assert_eq!(agent.get("/v1/agent/checks").text().trim(), "{}");
 }
+
+#[test]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
+fn pages_say_who_uses_a_service_or_a_folder_and_each_instance_has_one() {
+    let server = Agent::start_server("n1", "dc1", &[]);
+    let (here, mut other) = (client("c1", "dc1", &server), client("c2", "dc1", &server));
+    let instance = r#"{ "Name": "web", "ID": "web/1", "Meta": { "rack": "r7" }, "Weights": { "Passing": 37, "Warning": 1 } }"#;
+    here.put("/v1/agent/service/register", instance);
+    here.put("/v1/kv/shop/db/host", "a");
+    other.get("/v1/health/service/web");
+    other.get("/v1/kv/shop/db/host");
+    let browser = Browser::start(&here, true);
+    browser.open("dc1/services/web");
+    browser.wait_for(".consumers", "c2");
+    browser.choose("web/1");
+    browser.wait_for(".facts", "37");
+    browser.wait_for("main", "rack=r7");
+    browser.press("a");
+    browser.act("Start maintenance", "new disk", "has started");
+    browser.wait_for("main", "new disk");
+
+    browser.open("dc1/kv/shop/");
+    browser.wait_for(".consumers", "keys in shop/db/");
+    browser.press("a");
+    browser.choose("Delete the folder");
+    browser.wait_for("dialog .consumers", "127.0.0.1");
+    other.kill();
+    browser.open("dc1/kv/shop/?ask=delete-all");
+    browser.wait_for("#question .note", "Unknown");
+    browser.wait_for("#question .note", "Missing: c2");
+}

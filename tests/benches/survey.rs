@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
-use tribune_api::traffic::{Access, Origin, Protocol, Target, Traffic};
+use tribune_api::traffic::{Origin, Protocol, RequestInfo, Target, Traffic};
 use tribune_base::id::{NodeId, ServerId, Uuid};
 use tribune_base::{cbor, time};
 use tribune_core::rpc::{Call, Forward, Frame, Reply, Request, RpcError};
@@ -174,7 +174,7 @@ fn answer_probes(socket: &UdpSocket) {
 fn traffic(now: time::Instant) -> Traffic {
     let mut traffic = Traffic::new(0);
     for caller in 0..20 {
-        let access = Access {
+        let info = RequestInfo {
             origin: Origin::Local,
             protocol: Protocol::Dns,
             address: Some(Ipv4Addr::new(172, 17, 0, caller).into()),
@@ -183,7 +183,7 @@ fn traffic(now: time::Instant) -> Traffic {
             program: "",
             targets: &[caller, caller + 1].map(|it| Target::service(format!("s{}", it % 10))),
         };
-        traffic.record(now, &access, 100);
+        traffic.record(now, &info, 100);
     }
     traffic
 }

@@ -32,7 +32,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
 pub use self::answer::{
-    CallerRow, ConsumerRow, Consumers, Coverage, Identity, Load, MissingAgent, Refusals,
+    CallerIdentity, CallerRow, ConsumerRow, Consumers, Coverage, Load, MissingAgent, Refusals,
     TargetName, TargetRow, Top,
 };
 pub use self::call::TrafficCall;
@@ -72,7 +72,7 @@ struct LoadTables {
 
 /// A request, as far as it is counted.
 #[derive(Clone, Copy, Debug)]
-pub struct Access<'a> {
+pub struct RequestInfo<'a> {
     /// Which agent has received it first.
     pub origin: Origin<'a>,
     /// How it has arrived there.
@@ -136,20 +136,20 @@ impl Traffic {
     }
 
     /// Counts a request that has ended. `len` is the length of its body and of its answer.
-    pub fn record(&mut self, now: Instant, access: &Access<'_>, len: usize) {
-        self.visit(now, access, |slot, counter| {
-            counter.add(now, 1, slot.share_of(len, access.targets.len()));
+    pub fn record(&mut self, now: Instant, info: &RequestInfo<'_>, len: usize) {
+        self.visit(now, info, |slot, counter| {
+            counter.add(now, 1, slot.share_of(len, info.targets.len()));
         });
     }
 
     /// Counts a request as open.
-    pub fn open(&mut self, now: Instant, access: &Access<'_>) -> Watch {
-        let mut slots = Vec::with_capacity(2 + 2 * access.targets.len());
-        self.visit(now, access, |slot, counter| {
+    pub fn open(&mut self, now: Instant, info: &RequestInfo<'_>) -> Watch {
+        let mut slots = Vec::with_capacity(2 + 2 * info.targets.len());
+        self.visit(now, info, |slot, counter| {
             counter.open(now);
             slots.push(slot);
         });
-        Watch { is_forwarded: access.is_forwarded(), slots, target_count: access.targets.len() }
+        Watch { is_forwarded: info.is_forwarded(), slots, target_count: info.targets.len() }
     }
 
     /// Counts a further part of the answer to an open request.
@@ -181,27 +181,27 @@ impl Traffic {
     fn visit(
         &mut self,
         now: Instant,
-        access: &Access<'_>,
+        info: &RequestInfo<'_>,
         mut visit: impl FnMut(Slot, &mut Counter),
     ) {
         let Self { seed, consumers, services_since, keys_since, .. } = self;
-        let load = if access.is_forwarded() { &mut self.forwarded } else { &mut self.own };
+        let load = if info.is_forwarded() { &mut self.forwarded } else { &mut self.own };
         visit(Slot::Total, &mut load.total);
 
-        let Access { origin, protocol, address, token, accessor, .. } = *access;
+        let RequestInfo { origin, protocol, address, token, accessor, .. } = *info;
         let caller =
-            hash(*seed, (origin, protocol, address, token.map(|it| it.0), access.short_program()));
+            hash(*seed, (origin, protocol, address, token.map(|it| it.0), info.short_program()));
         load.callers.make_room(now, |_| {});
-        let entry = load.callers.entry(now, caller, || Client::of(access));
+        let entry = load.callers.entry(now, caller, || Client::of(info));
         entry.key.accessor = accessor.or(entry.key.accessor);
         visit(Slot::Caller(caller), &mut entry.counter);
 
-        for target in access.targets {
+        for target in info.targets {
             let of_target = hash(*seed, target);
             load.targets.make_room(now, |_| {});
             let entry = load.targets.entry(now, of_target, || target.owned());
             visit(Slot::Target(of_target), &mut entry.counter);
-            if access.is_forwarded() || !target.kind.is_read() {
+            if info.is_forwarded() || !target.kind.is_read() {
                 continue;
             }
             consumers.make_room(now, |dropped| {
@@ -210,7 +210,7 @@ impl Traffic {
                 *since = dropped.counter.last().max(*since);
             });
             let of_both = caller ^ of_target;
-            let new = || Consumer { client: Client::of(access), target: target.owned() };
+            let new = || Consumer { client: Client::of(info), target: target.owned() };
             let entry = consumers.entry(now, of_both, new);
             entry.key.client.accessor = accessor.or(entry.key.client.accessor);
             visit(Slot::Consumer(of_both), &mut entry.counter);
@@ -218,7 +218,7 @@ impl Traffic {
     }
 }
 
-impl Access<'_> {
+impl RequestInfo<'_> {
     const fn is_forwarded(&self) -> bool {
         matches!(self.origin, Origin::ClientAgent(_))
     }

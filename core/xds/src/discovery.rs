@@ -59,7 +59,7 @@ pub enum Output {
 /// Who the client of a stream is and which services it follows, for the [traffic](tribune_api::traffic) of the agent.
 #[derive(Debug, Eq, PartialEq)]
 #[non_exhaustive]
-pub struct Interest {
+pub struct Subscriber {
     /// Its token, while access control is on.
     pub token: Option<Secret>,
     /// The public id of that token, once a server has said it.
@@ -228,9 +228,9 @@ impl Discovery {
     }
 
     /// What a stream follows. `None`: it has sent no request yet.
-    pub fn interest(&self, stream: StreamId) -> Option<Interest> {
+    pub fn subscriber(&self, stream: StreamId) -> Option<Subscriber> {
         let session = self.sessions.get(&stream)?;
-        Some(session.interest(&self.cx, &self.audiences.get(&session.audience)?.0))
+        Some(session.subscriber(&self.cx, &self.audiences.get(&session.audience)?.0))
     }
 
     /// An estimate of the memory that the streams share, in bytes.

@@ -47,7 +47,7 @@ mod session;
 mod source;
 pub mod status;
 
-pub use discovery::{Discovery, Interest, Output, StreamId};
+pub use discovery::{Discovery, Output, StreamId, Subscriber};
 pub use entries::ENTRY_KINDS;
 pub use request::{Code, End, PATH, Request, Requests};
 pub use route::problems_of;

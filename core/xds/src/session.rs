@@ -5,17 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tribune_api::traffic::Target;
 use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
-use crate::discovery::{Cx, Interest, Output, StreamId};
+use crate::discovery::{Cx, Output, StreamId, Subscriber};
 use crate::name;
 use crate::request::{Request, place_of};
 use crate::resource::{self, Kind};
 use crate::source::AudienceKey;
 use crate::status::{self, State};
-use tribune_api::traffic::Target;
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -220,7 +220,7 @@ impl Session {
         }
     }
 
-    pub(crate) fn interest(&self, cx: &Cx, audience: &Audience) -> Interest {
+    pub(crate) fn subscriber(&self, cx: &Cx, audience: &Audience) -> Subscriber {
         let names: BTreeSet<_> = self.subscriptions.iter().flat_map(|it| it.names.keys()).collect();
         let mut targets = BTreeSet::new();
         for name in names {
@@ -235,7 +235,7 @@ impl Session {
                 });
             }
         }
-        Interest {
+        Subscriber {
             token: audience.token.clone().filter(|_| cx.has_acl),
             accessor: audience.accessor,
             program: self.program.clone(),

@@ -14,6 +14,8 @@ use tribune_api::error::Error;
 use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
+use tribune_api::query::RemoteQuery;
+use tribune_api::traffic::{self, Protocol, RequestInfo, Target};
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::secret::{Digest, Secret};
@@ -34,8 +36,6 @@ use super::{exchange, held, observation, survey};
 use crate::admission::Reservation;
 use crate::handle::AgentHandle;
 use crate::rpc::Responses;
-use tribune_api::query::RemoteQuery;
-use tribune_api::traffic::{self, Access, Protocol, Target};
 
 /// The forwarded requests in progress.
 #[derive(Debug)]
@@ -265,7 +265,7 @@ async fn answer_http(
 
 /// Counts a prepared query of another datacenter. Its client is not known here, so the server that asks stands for it.
 fn count_query(agent: &AgentHandle, peer: &Peer, query: &RemoteQuery) {
-    let access = Access {
+    let info = RequestInfo {
         origin: traffic::Origin::OtherDatacenter(peer.node.as_deref().unwrap_or_default()),
         protocol: Protocol::Http,
         address: None,
@@ -274,7 +274,7 @@ fn count_query(agent: &AgentHandle, peer: &Peer, query: &RemoteQuery) {
         program: "failover of a prepared query",
         targets: &[Target::service(query.service())],
     };
-    traffic(agent).record(agent.now(), &access, 0);
+    traffic(agent).record(agent.now(), &info, 0);
 }
 
 async fn answer_report(

@@ -7,6 +7,7 @@ use tribune_acl::Permissions;
 use tribune_api::agent::XdsList;
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::http::Response;
+use tribune_api::traffic::Traffic;
 use tribune_base::time::Instant;
 use tribune_core::admission::{HeldLists, SpareRequests};
 use tribune_core::request::dns::AnswerKey;
@@ -23,7 +24,6 @@ use crate::backup::downloads::Downloads;
 use crate::clock::Clock;
 use crate::entropy;
 use crate::http_server::Gzip;
-use tribune_api::traffic::Traffic;
 
 #[derive(Debug)]
 pub(crate) struct EdgeState {

@@ -24,20 +24,19 @@ pub(super) async fn respond(
     call: &TrafficCall,
     caller: &Caller,
 ) -> Result<Response, Error> {
-    let view = Arc::clone(&agent.view());
     let survey = match call.question() {
         None => {
-            let report = traffic(agent).load(agent.now());
+            let (view, report) = (agent.view(), traffic(agent).load(agent.now()));
             let survey = Survey::of_agent(&view.context.node, report, &view.snapshot);
             Some((Arc::new(survey), Duration::ZERO))
         }
-        Some(_) if call.skips_survey(&view.snapshot) => None,
+        Some(_) if call.skips_survey(&agent.view().snapshot) => None,
         Some(question) => {
             let finished = shared(agent, question).await?;
             Some((finished.survey, agent.now().since(finished.began)))
         }
     };
-    let survey = survey.as_ref().map(|(survey, age)| (&**survey, *age));
+    let (view, survey) = (agent.view(), survey.as_ref().map(|(survey, age)| (&**survey, *age)));
     Ok(call.response(survey, caller, &view.snapshot, &view.coordinates, &view.context))
 }
 

@@ -7,7 +7,7 @@ use tracing::debug;
 use tribune_api::endpoint::{Route, logged_parameters, without_acl_id};
 use tribune_api::error::Outcome;
 use tribune_api::http::{Request, Response};
-use tribune_api::traffic::{Access, Origin, Protocol, Target, Traffic, Watch};
+use tribune_api::traffic::{Origin, Protocol, RequestInfo, Target, Traffic, Watch};
 use tribune_base::id::Uuid;
 use tribune_core::rpc::Recipient;
 
@@ -74,7 +74,7 @@ impl<'a> CountedRequest<'a> {
             len: request.body.len(),
         };
         if route.may_block(request.query) || route.may_queue(request.query) {
-            this.open = Some(OpenRequest::new(agent, &this.access()));
+            this.open = Some(OpenRequest::new(agent, &this.info()));
         }
         this
     }
@@ -99,11 +99,11 @@ impl<'a> CountedRequest<'a> {
     /// The same pieces, which are counted while the request stays open.
     pub(super) fn with_rest(&mut self, rest: Rest) -> Rest {
         let open = self.open.take();
-        open.unwrap_or_else(|| OpenRequest::new(self.agent, &self.access())).follow(rest)
+        open.unwrap_or_else(|| OpenRequest::new(self.agent, &self.info())).follow(rest)
     }
 
-    fn access(&self) -> Access<'_> {
-        Access {
+    fn info(&self) -> RequestInfo<'_> {
+        RequestInfo {
             origin: self.origin,
             protocol: Protocol::Http,
             address: self.request.remote,
@@ -118,7 +118,7 @@ impl<'a> CountedRequest<'a> {
 impl Drop for CountedRequest<'_> {
     fn drop(&mut self) {
         let (now, request) = (self.agent.now(), self.request);
-        traffic(self.agent).record(now, &self.access(), self.len);
+        traffic(self.agent).record(now, &self.info(), self.len);
         debug!(
             target: "tribune_io::edge::http",
             method = %request.method.name(),
@@ -136,9 +136,9 @@ impl Drop for CountedRequest<'_> {
 }
 
 impl OpenRequest {
-    pub(super) fn new(agent: &AgentHandle, access: &Access<'_>) -> Self {
+    pub(super) fn new(agent: &AgentHandle, info: &RequestInfo<'_>) -> Self {
         let now = agent.now();
-        Self { watch: traffic(agent).open(now, access), agent: agent.clone() }
+        Self { watch: traffic(agent).open(now, info), agent: agent.clone() }
     }
 
     /// A client of this agent has announced a body of `len` bytes.
@@ -150,7 +150,7 @@ impl OpenRequest {
         len: usize,
     ) -> Self {
         let context = &agent.view().context;
-        let access = Access {
+        let info = RequestInfo {
             origin: Origin::Local,
             protocol: Protocol::Http,
             address: request.remote,
@@ -159,7 +159,7 @@ impl OpenRequest {
             program,
             targets: &route.targets(request, context),
         };
-        let this = Self::new(agent, &access);
+        let this = Self::new(agent, &info);
         this.add_bytes(len);
         this
     }

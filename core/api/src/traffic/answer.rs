@@ -102,7 +102,7 @@ pub struct Load {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
-pub struct Identity {
+pub struct CallerIdentity {
     /// Whether the requests have a token.
     pub has_token: bool,
     /// Its public id. Empty: it is invalid, or not known yet.
@@ -129,7 +129,7 @@ pub struct CallerRow {
     /// `None`: it uses a Unix socket, or is that agent.
     pub address: Option<IpAddr>,
     #[serde(flatten)]
-    pub identity: Identity,
+    pub identity: CallerIdentity,
     #[serde(flatten)]
     pub load: Load,
 }
@@ -163,7 +163,7 @@ pub struct TargetRow {
 #[allow(missing_docs)] // See the types.
 pub struct ConsumerRow {
     #[serde(flatten)]
-    pub identity: Identity,
+    pub identity: CallerIdentity,
     pub addresses: Vec<IpAddr>,
     pub node_count: usize,
     pub nodes: Vec<String>,
@@ -267,7 +267,7 @@ impl Viewer<'_> {
 
     pub(super) fn caller(self, client: &Client, load: Load) -> CallerRow {
         let (accessor, description) = self.token(client.token, client.accessor);
-        let identity = Identity {
+        let identity = CallerIdentity {
             has_token: client.token.is_some(),
             accessor,
             description,
@@ -283,7 +283,7 @@ impl Viewer<'_> {
         let nodes =
             group.nodes.0.iter().filter(|it| !it.is_empty() && self.reads(Resource::Node, it));
         ConsumerRow {
-            identity: Identity {
+            identity: CallerIdentity {
                 has_token: key.token.is_some(),
                 accessor,
                 description,

@@ -14,7 +14,7 @@ use tribune_local::LocalServices;
 
 use super::counter::Counts;
 use super::target::{Target, TargetKind};
-use super::{Access, LoadTables, Origin, Traffic};
+use super::{LoadTables, Origin, RequestInfo, Traffic};
 use crate::sort;
 use crate::wire::http::Response;
 
@@ -78,7 +78,7 @@ pub enum Protocol {
     Xds,
 }
 
-/// A caller. The fields are those of [`Access`].
+/// A caller. The fields are those of [`RequestInfo`].
 #[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
 #[cbor(map)]
 pub(super) struct Client {
@@ -144,15 +144,15 @@ pub struct Refusal {
 }
 
 impl Client {
-    pub(super) fn of(access: &Access<'_>) -> Self {
+    pub(super) fn of(info: &RequestInfo<'_>) -> Self {
         Self {
-            node: access.origin.node().unwrap_or_default().to_owned(),
-            is_remote: matches!(access.origin, Origin::OtherDatacenter(_)),
-            protocol: access.protocol,
-            address: access.address,
-            token: access.token.map(|it| it.digest()),
-            accessor: access.accessor,
-            program: access.short_program().to_owned(),
+            node: info.origin.node().unwrap_or_default().to_owned(),
+            is_remote: matches!(info.origin, Origin::OtherDatacenter(_)),
+            protocol: info.protocol,
+            address: info.address,
+            token: info.token.map(|it| it.digest()),
+            accessor: info.accessor,
+            program: info.short_program().to_owned(),
         }
     }
 }

@@ -20,8 +20,8 @@ fn at(seconds: u64) -> Instant {
     Instant::START + Duration::from_secs(seconds)
 }
 
-fn from<'a>(address: u32, targets: &'a [Target<'a>]) -> Access<'a> {
-    Access {
+fn from<'a>(address: u32, targets: &'a [Target<'a>]) -> RequestInfo<'a> {
+    RequestInfo {
         origin: Origin::Local,
         protocol: Protocol::Http,
         address: Some(Ipv4Addr::from(address).into()),
@@ -134,8 +134,12 @@ fn a_flood_of_names_and_addresses_leaves_the_tables_bounded_and_the_regular_call
 #[test]
 fn a_server_shows_forwarded_requests_in_its_own_load_and_not_in_a_survey() {
     let (mut traffic, web) = (Traffic::new(1), [Target::service("web")]);
-    traffic.record(at(1), &Access { origin: Origin::ClientAgent("c1"), ..from(1, &web) }, 10);
-    traffic.record(at(1), &Access { origin: Origin::OtherDatacenter("far"), ..from(2, &web) }, 10);
+    traffic.record(at(1), &RequestInfo { origin: Origin::ClientAgent("c1"), ..from(1, &web) }, 10);
+    traffic.record(
+        at(1),
+        &RequestInfo { origin: Origin::OtherDatacenter("far"), ..from(2, &web) },
+        10,
+    );
     let nodes = |report| {
         let top = top_for(r#"node_prefix "" { policy = "read" }"#, report);
         Vec::from_iter(top.callers.into_iter().map(|it| it.node))

@@ -5,7 +5,7 @@ use tribune_base::time::Instant;
 use tribune_state::Snapshot;
 
 use super::Traffic;
-use super::answer::{CallerRow, ConsumerRow, Consumers, Identity, Load, TargetName, Viewer};
+use super::answer::{CallerIdentity, CallerRow, ConsumerRow, Consumers, Load, TargetName, Viewer};
 use super::counter::{Counts, MINUTE};
 use super::report::Protocol;
 use super::target::TargetKind;
@@ -38,7 +38,7 @@ impl Traffic {
     }
 }
 
-impl Identity {
+impl CallerIdentity {
     /// Names the token. `None`: the requests have none.
     pub fn token(&self) -> Option<String> {
         if !self.has_token {

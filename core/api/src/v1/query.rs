@@ -13,6 +13,7 @@ mod render;
 mod rows;
 mod template;
 
+use percent_encoding::percent_decode_str;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_state::prepared_query::Command;
@@ -34,9 +35,7 @@ use crate::wan;
 use crate::wire::error::{Error, uuid_error_text};
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 pub use crate::wire::http::QuerySource;
-use crate::wire::http::Request;
-use crate::wire::http::Response;
-use percent_encoding::percent_decode_str;
+use crate::wire::http::{Request, Response};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/query", |ask| ask.read(Query::All)),

@@ -5,6 +5,9 @@
 
 mod operation;
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
 use tribune_acl::{Access, Needs, Resource};
 use tribune_base::bug;
 use tribune_base::id::Index;
@@ -21,8 +24,6 @@ use crate::v1::kv::needs_list;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Response};
 use crate::wire::json::{Json, List, Object, Render, fields, object};
-use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[Method::Put
     .at("/v1/txn", transact)

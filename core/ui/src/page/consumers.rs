@@ -63,7 +63,8 @@ impl Page for Consumers<'_> {
         html! {
             (heading(&html! { a href=(link) { (name) } " /" }, &html! { "Used by" }, &html! {}))
             div #included {
-                @if let Some(list) = &self.list { (list.content()) } @else { (ask_link()) }
+                @if let Some(list) = &self.list { (list.content()) (ask_link("Ask again")) }
+                @else { (ask_link("Ask all agents")) }
             }
         }
     }
@@ -122,13 +123,13 @@ fn included(frame: &Frame<'_>, url: &str) -> Markup {
         @if frame.permissions.access(Resource::Operator, b"") < Access::Read {
             p.soft { "Unknown. Only a token with " code { "operator:read" } " sees the callers." }
         } @else {
-            div data-include=(url) data-keep { (ask_link()) }
+            div data-include=(url) data-keep { (ask_link("Ask all agents")) }
         }
     }
 }
 
-fn ask_link() -> Markup {
-    html! { p { a.button href="?consumers" { "Ask all agents" } } }
+fn ask_link(label: &str) -> Markup {
+    html! { p.ask { a.button href="?consumers" { (label) } } }
 }
 
 const ROWS_MAX: usize = 100;

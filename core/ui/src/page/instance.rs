@@ -25,7 +25,7 @@ pub struct InstanceDetails<'a> {
     pub tags: Vec<&'a str>,
     /// Its metadata.
     pub meta: Vec<(&'a str, &'a str)>,
-    /// Its tagged addresses.
+    /// Its tagged addresses that differ from the main one.
     pub other_addresses: Vec<(&'a str, String)>,
     /// Its weight while it passes.
     pub passing_weight: i64,

@@ -7,7 +7,7 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use tracing::debug;
 use tribune_api::dns::Config;
-use tribune_api::traffic::{Access, Origin, Protocol, Target};
+use tribune_api::traffic::{Origin, Protocol, RequestInfo, Target};
 use tribune_base::time::Instant;
 
 use super::source::Source;
@@ -39,7 +39,7 @@ impl<'a> QuestionCounter<'a> {
         let (labels, type_and_class) = first_question(packet).unwrap_or((&[], &[0; 4]));
         let mut buffer = [0; NAME_LEN_MAX];
         let (name, client) = (text_of_labels(labels, &mut buffer), client.to_canonical());
-        let access = Access {
+        let info = RequestInfo {
             origin: self.origin,
             protocol: Protocol::Dns,
             address: Some(client),
@@ -48,7 +48,7 @@ impl<'a> QuestionCounter<'a> {
             program: "",
             targets: &[Target::of_dns(name, &self.config)],
         };
-        traffic(agent).record(now, &access, packet.len() + response.len());
+        traffic(agent).record(now, &info, packet.len() + response.len());
         debug!(
             target: "tribune_io::edge::dns",
             name,

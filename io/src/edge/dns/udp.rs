@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use socket::{Asked, Route};
 use tokio::task::JoinSet;
 use tracing::debug;
 use tribune_api::agent::Timer;
@@ -21,7 +22,6 @@ use super::wire::{ReceivedQuestion, Transport, caller_at};
 use crate::handle::AgentHandle;
 pub(super) use socket::Socket;
 pub use socket::Wildcard;
-use socket::{Asked, Route};
 
 /// Answers the packets that arrive at `socket`, without end.
 pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Responder<S>) {

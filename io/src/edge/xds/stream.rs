@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::edge::traffic::OpenRequest;
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use h2::{RecvStream, SendStream};
@@ -18,16 +17,17 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 use tribune_api::error::Error;
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
-use tribune_api::traffic::{Access, Origin, Protocol};
+use tribune_api::traffic::{Origin, Protocol, RequestInfo};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::admission::Claim;
-use tribune_xds::{Code, End, Interest, PATH, Requests, StreamId};
+use tribune_xds::{Code, End, PATH, Requests, StreamId, Subscriber};
 
 use super::authority::with_plain_authority;
 use super::server::Server;
 use crate::accept::Acceptor;
 use crate::admission::Reservation;
+use crate::edge::traffic::OpenRequest;
 use crate::net::{Listener, Stream};
 
 /// Accepts and serves connections until `stop` is true. Clients then keep their endpoints, and connect again.
@@ -137,7 +137,7 @@ struct Open<'a> {
     requests: Requests,
     reservation: Reservation,
     /// What the stream follows, and its place in the traffic of the agent.
-    counted: Option<(Interest, OpenRequest)>,
+    counted: Option<(Subscriber, OpenRequest)>,
 }
 
 impl<'a> Open<'a> {
@@ -235,22 +235,22 @@ impl<'a> Open<'a> {
 
     /// Counts the stream for the services that it follows now. A client confirms each change of these.
     fn count(&mut self) {
-        let Some(interest) = self.server.lock().machine.interest(self.id) else { return };
-        if self.counted.as_ref().is_some_and(|it| it.0 == interest) {
+        let Some(subscriber) = self.server.lock().machine.subscriber(self.id) else { return };
+        if self.counted.as_ref().is_some_and(|it| it.0 == subscriber) {
             return;
         }
-        let access = Access {
+        let info = RequestInfo {
             origin: Origin::Local,
             protocol: Protocol::Xds,
             // A Unix socket has no port.
             address: (self.from.port() != 0).then(|| self.from.ip()),
-            token: interest.token.as_ref().map(Secret::borrowed),
-            accessor: interest.accessor,
-            program: &interest.program,
-            targets: &interest.targets,
+            token: subscriber.token.as_ref().map(Secret::borrowed),
+            accessor: subscriber.accessor,
+            program: &subscriber.program,
+            targets: &subscriber.targets,
         };
-        let open = OpenRequest::new(&self.server.api.agent, &access);
-        self.counted = Some((interest, open));
+        let open = OpenRequest::new(&self.server.api.agent, &info);
+        self.counted = Some((subscriber, open));
     }
 }
 

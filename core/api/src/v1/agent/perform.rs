@@ -49,7 +49,8 @@ pub fn perform_within(
     facts: impl FnOnce(&LocalServices) -> NodeFacts,
     (now, len_max): (Instant, usize),
 ) -> (Response, Option<ChangeSeq>) {
-    let len_max = |pretty| if pretty { len_max / 3 } else { len_max }; // Indenting makes a longer copy.
+    // Indenting makes a longer copy.
+    let len_max = |pretty| if pretty { len_max / 3 } else { len_max };
     let read = |response| (response, None);
     let sees = |(resource, name): (Resource, &str)| {
         visibility.permits(resource, name.as_bytes(), Access::Read)
@@ -95,17 +96,13 @@ pub fn perform_within(
             local.register_check(now, *definition, Origin::Api)
         }),
         // It is no error if the service or the check does not exist.
-        AgentCall::DeregisterService { id } => {
-            (Response::empty(200), local.deregister_service(now, &id))
-        }
-        AgentCall::DeregisterCheck { id } => {
-            (Response::empty(200), local.deregister_check(now, &id))
-        }
+        AgentCall::DeregisterService { id } => done(local.deregister_service(now, &id)),
+        AgentCall::DeregisterCheck { id } => done(local.deregister_check(now, &id)),
         AgentCall::ServiceMaintenance { id, enable, reason } => {
             changed(local.set_service_maintenance(now, &id, enable.then_some(&reason)))
         }
         AgentCall::Maintenance { enable, reason } => {
-            (Response::empty(200), Some(local.set_node_maintenance(now, enable.then_some(&reason))))
+            done(Some(local.set_node_maintenance(now, enable.then_some(&reason))))
         }
         AgentCall::UpdateTtl { id, status, output } => {
             changed(local.update_check(now, &id, status, &output))
@@ -117,9 +114,7 @@ pub fn perform_within(
         | AgentCall::Host { .. }
         | AgentCall::Xds { .. }
         | AgentCall::Diagnose { .. } => read(Error::not_found(NO_PROCESS).into()),
-        AgentCall::Leave | AgentCall::Reload | AgentCall::SetToken(..) => {
-            read(Response::empty(200))
-        }
+        AgentCall::Leave | AgentCall::Reload | AgentCall::SetToken(..) => done(None),
     }
 }
 
@@ -137,9 +132,13 @@ fn register(
 
 fn changed<E: Into<Error>>(result: Result<ChangeSeq, E>) -> (Response, Option<ChangeSeq>) {
     match result {
-        Ok(seq) => (Response::empty(200), Some(seq)),
+        Ok(seq) => done(Some(seq)),
         Err(error) => (error.into().into(), None),
     }
+}
+
+const fn done(change: Option<ChangeSeq>) -> (Response, Option<ChangeSeq>) {
+    (Response::empty(200), change)
 }
 
 const NO_PROCESS: &str = "this agent does not run in a process of its own";

@@ -58,16 +58,20 @@ impl InstancePage {
             found.checks.iter().map(|it| (check_row(it, cx), definition(it))).collect();
         sort::by_key(&mut checks, |it| Reverse(it.0.health));
         let locality = service.locality();
-        let addresses = service.tagged_addresses.iter().flatten();
+        let mut other_addresses = Vec::new();
+        for (tag, it) in service.tagged_addresses.iter().flatten() {
+            // An agent copies the address of an instance to some tags.
+            if (&it.address, it.port) != (&service.address, service.port) {
+                other_addresses.push((&**tag, service::with_port(&it.address, it.port)));
+            }
+        }
         let page = InstanceDetails {
             frame,
             service: &service.name,
             instance: service::instance(found, &history, cx),
             tags: service.tags.iter().map(String::as_str).collect(),
             meta: service.meta.iter().flatten().map(|it| (&**it.0, &**it.1)).collect(),
-            other_addresses: addresses
-                .map(|(tag, it)| (&**tag, service::with_port(&it.address, it.port)))
-                .collect(),
+            other_addresses,
             passing_weight: service.weights.passing,
             warning_weight: service.weights.warning,
             region: locality.region,

@@ -44,7 +44,6 @@ use tribune_acl::Needs;
 use tribune_base::time::WallTime;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
-pub use tribune_ui::page::RaftLog;
 use tribune_ui::{Action, Done, Health, Links, List, Order, Section, key_path};
 
 use self::acl::AclPage;
@@ -71,6 +70,7 @@ use crate::v1::login::oidc;
 use crate::wire::error::Error;
 use crate::wire::http::Method::{Get, Post};
 use crate::wire::http::{Content, Response};
+pub use tribune_ui::page::RaftLog;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/ui/", get).with_properties_from(session::properties),

@@ -11,7 +11,7 @@ use super::terminal::{Failure, Terminal};
 
 /// List who reads the keys with a prefix, at all agents
 #[derive(Args, Debug)]
-pub(crate) struct OfKeys {
+pub(crate) struct KvConsumers {
     /// The format of the output.
     #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
@@ -22,7 +22,7 @@ pub(crate) struct OfKeys {
     args: Vec<String>,
 }
 
-impl OfKeys {
+impl KvConsumers {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let [prefix] = &self.args[..] else {
             return Err(Failure::new("Name one prefix, such as config/shop/, after the flags"));

@@ -27,7 +27,7 @@ pub(crate) struct Top {
     node: Option<String>,
     /// What makes a row heavy.
     #[arg(long, value_name = "string", default_value = "requests")]
-    sort: Measure,
+    sort: SortKey,
     /// The number of callers and of targets, at most 50.
     #[arg(long, value_name = "int", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=50))]
     limit: u8,
@@ -44,7 +44,7 @@ pub(crate) struct Top {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Measure {
+enum SortKey {
     Requests,
     Bytes,
     Watches,
@@ -52,7 +52,7 @@ enum Measure {
 
 /// The descriptions of tokens, by accessor. A client agent does not know them.
 #[derive(Default)]
-struct Descriptions {
+struct TokenDescriptions {
     known: BTreeMap<String, String>,
     /// Whether a lookup has got no answer, so that further lookups would only take time.
     has_failed: bool,
@@ -63,7 +63,8 @@ impl Top {
         if let Some(first) = self.args.first() {
             return Err(format!("Unexpected argument {first:?}. Name an agent with -node").into());
         }
-        let (client, mut descriptions) = (open(&self.target, terminal)?, Descriptions::default());
+        let (client, mut descriptions) =
+            (open(&self.target, terminal)?, TokenDescriptions::default());
         let top = self.fetch(&client, &mut descriptions)?;
         if self.format == "json" {
             terminal.line(serde_json::to_string_pretty(&top).map_err(|it| it.to_string())?);
@@ -86,7 +87,7 @@ impl Top {
     fn fetch(
         &self,
         client: &Client,
-        descriptions: &mut Descriptions,
+        descriptions: &mut TokenDescriptions,
     ) -> Result<traffic::Top, String> {
         // Without a name, no agent of another datacenter is the obvious one.
         let is_survey = self.all || self.node.is_none() && self.target.datacenter.is_some();
@@ -109,9 +110,9 @@ impl Top {
 
     fn keep_heaviest<T>(&self, rows: &mut Vec<T>, load: fn(&T) -> &Load) {
         let weight = |row: &T| match self.sort {
-            Measure::Requests => load(row).requests_per_second,
-            Measure::Bytes => load(row).bytes_per_second,
-            Measure::Watches => load(row).watches as f64,
+            SortKey::Requests => load(row).requests_per_second,
+            SortKey::Bytes => load(row).bytes_per_second,
+            SortKey::Watches => load(row).watches as f64,
         };
         rows.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
         rows.truncate(self.limit.into());
@@ -155,7 +156,7 @@ fn cells(load: &Load) -> [String; 3] {
     ]
 }
 
-impl Descriptions {
+impl TokenDescriptions {
     /// Empty if the token has none, or the user may not read it.
     fn get(&mut self, client: &Client, accessor: &str) -> String {
         if !self.has_failed && !self.known.contains_key(accessor) {

@@ -13,7 +13,7 @@ use tribune_state::acl::Kind;
 
 use super::counter::{Counts, MINUTE, RECENT};
 use super::report::{Client, HEAVIEST_MAX, Protocol, Refusal, heaviest};
-use super::survey::{Absence, Group, GroupKey, Survey};
+use super::survey::{Group, GroupKey, MissingReason, Survey};
 use super::target::{Target, TargetKind};
 use crate::sort;
 
@@ -231,10 +231,10 @@ impl Survey {
         let mut missing = Vec::new();
         for (node, absence) in self.missing.iter().take(MISSING_MAX) {
             let reason = match absence {
-                Absence::Failed => "failed",
-                Absence::Left => "left",
-                Absence::Silent => "no answer",
-                Absence::Outdated => "older release",
+                MissingReason::Failed => "failed",
+                MissingReason::Left => "left",
+                MissingReason::Silent => "no answer",
+                MissingReason::Outdated => "older release",
             };
             missing.push(MissingAgent { node: viewer.node(node), reason: reason.to_owned() });
         }

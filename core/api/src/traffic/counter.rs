@@ -13,8 +13,8 @@ pub(super) struct Counter {
     last: Instant,
     /// The open blocking queries and streams.
     watches: u64,
-    recent: Window<RECENT>,
-    minute: Window<MINUTE>,
+    recent: SlidingWindow<RECENT>,
+    minute: SlidingWindow<MINUTE>,
 }
 
 /// The numbers of a counter in one window.
@@ -31,7 +31,7 @@ pub(super) struct Counts {
 
 /// Which counters a full table keeps: the greatest.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Activity {
+pub(super) enum RetentionRank {
     /// It has had no request for an hour.
     Idle,
     /// All its requests came at one moment, as in a flood of distinct names or addresses.
@@ -41,15 +41,15 @@ pub(super) enum Activity {
 
 /// A sliding window of `SECONDS`. It assumes that the requests of the previous period were spread evenly.
 #[derive(Debug, Default)]
-struct Window<const SECONDS: u64> {
+struct SlidingWindow<const SECONDS: u64> {
     /// The number of the current period.
     period: u64,
-    current: Amount,
-    previous: Amount,
+    current: WindowCounts,
+    previous: WindowCounts,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Amount {
+struct WindowCounts {
     requests: u64,
     bytes: u64,
 }
@@ -64,8 +64,8 @@ impl Counter {
         // Another thread may have read the clock later, and got here first.
         self.last = self.last.max(now);
         let second = self.last.since_start().as_secs();
-        self.recent.add(second, Amount { requests, bytes });
-        self.minute.add(second, Amount { requests, bytes });
+        self.recent.add(second, WindowCounts { requests, bytes });
+        self.minute.add(second, WindowCounts { requests, bytes });
     }
 
     pub(super) fn open(&mut self, now: Instant) {
@@ -86,15 +86,15 @@ impl Counter {
     }
 
     /// `None`: a request is open, so the counter must stay.
-    pub(super) fn activity(&self, now: Instant) -> Option<Activity> {
+    pub(super) fn activity(&self, now: Instant) -> Option<RetentionRank> {
         if self.watches != 0 {
             None
         } else if Duration::from_hours(1) <= self.idle_time(now) {
-            Some(Activity::Idle)
+            Some(RetentionRank::Idle)
         } else if self.last.since(self.first) < Duration::from_secs(1) {
-            Some(Activity::Once)
+            Some(RetentionRank::Once)
         } else {
-            Some(Activity::Repeated)
+            Some(RetentionRank::Repeated)
         }
     }
 
@@ -118,8 +118,8 @@ impl Counts {
     }
 }
 
-impl<const SECONDS: u64> Window<SECONDS> {
-    fn add(&mut self, second: u64, amount: Amount) {
+impl<const SECONDS: u64> SlidingWindow<SECONDS> {
+    fn add(&mut self, second: u64, amount: WindowCounts) {
         let period = second / SECONDS;
         (self.previous, self.current) = self.amounts_in(period);
         self.period = period;
@@ -128,10 +128,10 @@ impl<const SECONDS: u64> Window<SECONDS> {
     }
 
     /// The amounts of the period before this one, and of this one.
-    fn amounts_in(&self, period: u64) -> (Amount, Amount) {
+    fn amounts_in(&self, period: u64) -> (WindowCounts, WindowCounts) {
         match period - self.period {
             0 => (self.previous, self.current),
-            1 => (self.current, Amount::default()),
+            1 => (self.current, WindowCounts::default()),
             _ => Default::default(),
         }
     }

@@ -54,7 +54,7 @@ pub struct Report {
     pub(super) targets: Vec<(Target<'static>, Counts)>,
     /// In the order of their clients.
     #[n(6)]
-    pub(super) consumers: Vec<Consumption>,
+    pub(super) consumers: Vec<ConsumerCounts>,
     #[n(7)]
     pub(super) refusals: Vec<Refusal>,
 }
@@ -112,7 +112,7 @@ pub(super) struct Consumer {
 /// A consumer with its numbers.
 #[derive(Clone, Debug, Decode, Encode)]
 #[cbor(map)]
-pub(super) struct Consumption {
+pub(super) struct ConsumerCounts {
     #[n(1)]
     pub(super) consumer: Consumer,
     /// Of the last minute.
@@ -202,7 +202,7 @@ impl Traffic {
         let mut consumers = Vec::new();
         for entry in found {
             let (counts, idle_time) = (entry.counter.minute(now), entry.counter.idle_time(now));
-            consumers.push(Consumption { consumer: entry.key.clone(), counts, idle_time });
+            consumers.push(ConsumerCounts { consumer: entry.key.clone(), counts, idle_time });
         }
         let complete_for = now.max(since).since(since);
         Report { complete_for, is_truncated, consumers, ..Report::default() }

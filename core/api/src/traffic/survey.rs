@@ -10,7 +10,9 @@ use tribune_state::Snapshot;
 use tribune_state::catalog::SERF_HEALTH;
 
 use super::counter::Counts;
-use super::report::{Client, Consumption, Protocol, Question, ROWS_MAX, Refusal, Report, heaviest};
+use super::report::{
+    Client, ConsumerCounts, Protocol, Question, ROWS_MAX, Refusal, Report, heaviest,
+};
 use super::target::{Target, TargetKind};
 use crate::v1::agent::{Member, MemberStatus};
 use crate::v1::diagnosis::PROBLEMS_TAG;
@@ -27,7 +29,7 @@ pub struct Survey {
     pub(super) agent_count: usize,
     /// The number of members in the pool, which the cost of a survey depends on.
     member_count: usize,
-    pub(super) missing: BTreeMap<String, Absence>,
+    pub(super) missing: BTreeMap<String, MissingReason>,
     /// The shortest time for which an answer is complete, and its agent.
     pub(super) shortest: Option<(Duration, String)>,
     pub(super) is_truncated: bool,
@@ -40,7 +42,7 @@ pub struct Survey {
 
 /// Why a survey lacks the answer of an agent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Absence {
+pub(super) enum MissingReason {
     Failed,
     Left,
     /// It is alive, and has not answered.
@@ -66,16 +68,16 @@ pub(super) struct Group {
     pub(super) node_count: usize,
     /// The node that was counted last.
     last_node: String,
-    pub(super) nodes: Examples<String>,
-    pub(super) addresses: Examples<IpAddr>,
-    pub(super) targets: Examples<Target<'static>>,
+    pub(super) nodes: SmallestValues<String>,
+    pub(super) addresses: SmallestValues<IpAddr>,
+    pub(super) targets: SmallestValues<Target<'static>>,
     pub(super) counts: Counts,
     pub(super) idle_time: Option<Duration>,
 }
 
 /// The least few of the values that were added, in their order.
 #[derive(Debug)]
-pub(super) struct Examples<T>(pub(super) Vec<T>);
+pub(super) struct SmallestValues<T>(pub(super) Vec<T>);
 
 impl Survey {
     /// A survey of the `members` of the pool, at a server with this state.
@@ -89,16 +91,16 @@ impl Survey {
                     && (is_server || it.tags.contains_key(PROBLEMS_TAG))
             };
             let members = members.iter().filter(may_have);
-            missing.extend(members.map(|it| (it.name.clone(), Absence::Silent)));
+            missing.extend(members.map(|it| (it.name.clone(), MissingReason::Silent)));
         } else {
             // After a restart, a server's pool lacks the agents that are down. The catalog still has them.
             let registered = state.all().checks_with_id(SERF_HEALTH);
-            missing.extend(registered.map(|it| (it.node.clone(), Absence::Failed)));
+            missing.extend(registered.map(|it| (it.node.clone(), MissingReason::Failed)));
             for member in members {
                 let absence = match member.status {
-                    MemberStatus::Alive | MemberStatus::Leaving => Absence::Silent,
-                    MemberStatus::Left => Absence::Left,
-                    MemberStatus::Failed => Absence::Failed,
+                    MemberStatus::Alive | MemberStatus::Leaving => MissingReason::Silent,
+                    MemberStatus::Left => MissingReason::Left,
+                    MemberStatus::Failed => MissingReason::Failed,
                 };
                 missing.insert(member.name.clone(), absence);
             }
@@ -108,12 +110,13 @@ impl Survey {
 
     /// The load of one agent.
     pub fn of_agent(node: &str, report: Report, state: &Snapshot) -> Self {
-        let mut survey = Self::expecting(Question::Top, [(node.into(), Absence::Silent)].into());
+        let mut survey =
+            Self::expecting(Question::Top, [(node.into(), MissingReason::Silent)].into());
         survey.on_reply(node, Ok(report), state);
         survey
     }
 
-    fn expecting(question: Question, missing: BTreeMap<String, Absence>) -> Self {
+    fn expecting(question: Question, missing: BTreeMap<String, MissingReason>) -> Self {
         Self {
             question,
             agent_count: missing.len(),
@@ -131,7 +134,7 @@ impl Survey {
 
     /// The names of the agents that may answer.
     pub fn agents_to_ask(&self) -> Vec<String> {
-        let alive = self.missing.iter().filter(|it| *it.1 == Absence::Silent);
+        let alive = self.missing.iter().filter(|it| *it.1 == MissingReason::Silent);
         alive.map(|it| it.0.clone()).collect()
     }
 
@@ -145,7 +148,7 @@ impl Survey {
         let Some(absence) = self.missing.get_mut(node) else { return };
         let report = match result {
             Ok(report) => report,
-            Err(Error::NeedsUpgrade) => return *absence = Absence::Outdated,
+            Err(Error::NeedsUpgrade) => return *absence = MissingReason::Outdated,
             Err(_) => return,
         };
         self.missing.remove(node);
@@ -183,8 +186,8 @@ impl Survey {
         }
     }
 
-    fn add_consumer(&mut self, node: &str, consumption: Consumption, state: &Snapshot) {
-        let Consumption { consumer, counts, idle_time } = consumption;
+    fn add_consumer(&mut self, node: &str, consumption: ConsumerCounts, state: &Snapshot) {
+        let ConsumerCounts { consumer, counts, idle_time } = consumption;
         if consumer.target.kind == TargetKind::Query && !self.selects(&consumer.target, state) {
             return;
         }
@@ -234,7 +237,7 @@ impl Client {
     }
 }
 
-impl<T: Ord> Examples<T> {
+impl<T: Ord> SmallestValues<T> {
     fn add(&mut self, value: T) {
         if let Err(position) = self.0.binary_search(&value) {
             self.0.insert(position, value);
@@ -243,7 +246,7 @@ impl<T: Ord> Examples<T> {
     }
 }
 
-impl<T> Default for Examples<T> {
+impl<T> Default for SmallestValues<T> {
     fn default() -> Self {
         Self(Vec::new())
     }

@@ -26,7 +26,7 @@ use crate::client::kv::{Pair, cleaned, path};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Kv {
     Apply(apply::Apply),
-    Consumers(super::consumers::OfKeys),
+    Consumers(super::consumers::KvConsumers),
     Delete(delete::Delete),
     Diff(history::Diff),
     Export(export::Export),

@@ -1,5 +1,7 @@
 //! The execution of requests about the agent itself.
 
+use std::cell::Cell;
+
 use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
@@ -8,7 +10,7 @@ use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, need
 use crate::limits::{Exceeded, Steps};
 use crate::traffic::Report;
 use crate::wire::error::Error;
-use crate::wire::http::Response;
+use crate::wire::http::{FILTERED, Response};
 use crate::wire::json::Json;
 
 impl AgentCall {
@@ -52,11 +54,9 @@ pub fn perform_within(
     // Indenting makes a longer copy.
     let len_max = |pretty| if pretty { len_max / 3 } else { len_max };
     let read = |response| (response, None);
-    let sees = |(resource, name): (Resource, &str)| {
-        visibility.permits(resource, name.as_bytes(), Access::Read)
-    };
     let steps = &Steps::new(local.config().limits.steps);
-    let filtered = |json, pretty| read(filtered(json, steps, pretty));
+    let rows = VisibleRows { visibility, has_hidden: Cell::new(false) };
+    let filtered = |json, pretty| read(rows.mark(filtered(json, steps, pretty)));
     match call {
         AgentCall::Itself { pretty, runtime } => {
             read(itself::itself(&facts(local), &runtime).response(pretty))
@@ -65,17 +65,18 @@ pub fn perform_within(
         AgentCall::Members { wan, filter, pretty } => {
             let facts = facts(local);
             let members = if wan { &facts.members_wan } else { &facts.members };
-            let filter = (filter.as_ref(), steps);
-            filtered(render::members(members, filter, visibility, len_max(pretty)), pretty)
+            let (filter, sees) =
+                ((filter.as_ref(), steps), |it: &str| rows.has((Resource::Node, it)));
+            filtered(render::members(members, filter, sees, len_max(pretty)), pretty)
         }
         AgentCall::Services { filter, pretty } => {
-            let visible = local.services().filter(|it| sees((Resource::Service, &it.name)));
+            let visible = local.services().filter(|it| rows.has((Resource::Service, &it.name)));
             let services: Vec<_> =
                 visible.map(|it| AgentService::of(it, &local.config().datacenter)).collect();
             filtered(render::services(&services, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Checks { filter, pretty } => {
-            let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
+            let checks: Vec<_> = local.checks().filter(|it| rows.has(needs::owner(it))).collect();
             filtered(render::checks(&checks, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Containers { pretty } => {
@@ -121,6 +122,28 @@ pub fn perform_within(
 /// The response with a list, unless its filter has taken too many steps or it is too long.
 fn filtered(json: Json, steps: &Steps, pretty: bool) -> Response {
     steps.check().map_or_else(|it| Error::from(it).into(), |()| json.response(pretty))
+}
+
+/// Selects the rows of a list that a caller may read, and remembers whether it has left one out.
+struct VisibleRows<'a> {
+    visibility: &'a Visibility,
+    has_hidden: Cell<bool>,
+}
+
+impl VisibleRows<'_> {
+    fn has(&self, (resource, name): (Resource, &str)) -> bool {
+        let is_visible = self.visibility.permits(resource, name.as_bytes(), Access::Read);
+        self.has_hidden.set(self.has_hidden.get() || !is_visible);
+        is_visible
+    }
+
+    fn mark(&self, response: Response) -> Response {
+        if self.has_hidden.get() {
+            response.with_header(FILTERED, "true".to_owned())
+        } else {
+            response
+        }
+    }
 }
 
 fn register(

@@ -1,6 +1,5 @@
 //! JSON of the agent's own services, checks and members.
 
-use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::hash::fnv1a;
 use tribune_state::{Check, Service};
 
@@ -35,10 +34,10 @@ pub(super) fn checks(
 pub(super) fn members(
     members: &[Member],
     (filter, steps): (Option<&Filter>, &Steps),
-    visibility: &Visibility,
+    is_visible: impl Fn(&str) -> bool,
     len_max: usize,
 ) -> Json {
-    let sees = |it: &&Member| visibility.permits(Resource::Node, it.name.as_bytes(), Access::Read);
+    let sees = |it: &&Member| is_visible(&it.name);
     let wanted =
         || members.iter().filter(sees).filter(|it| accepts(filter, *it, steps)).collect::<Vec<_>>();
     // An agent is always a member of its own pools, so without members it is not in this pool.

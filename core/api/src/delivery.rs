@@ -1,6 +1,7 @@
 //! The keys in which `tribune env` and `tribune template` report, as these commands and the web interface read them.
 
 use tribune_base::secret::Digest;
+use tribune_base::text::shell_word;
 
 pub(crate) const FOLDER: &str = "delivery/";
 
@@ -13,6 +14,22 @@ pub fn reports_of(application: &str) -> String {
 pub fn rollout_of(application: &str) -> String {
     format!("{FOLDER}{application}/.rollout/")
 }
+
+/// The key with the last failures of changes. It stays after a later change has succeeded.
+pub fn failures_key(application: &str) -> String {
+    rollout_of(application) + "failures"
+}
+
+/// What an instance reports while the failure of the instance `failed` keeps it from the current keys.
+pub fn halted_reason(failed: &str, application: &str) -> String {
+    format!(
+        "{failed}{HALTED} Change them, or run `tribune delivery resume {}`",
+        shell_word(application)
+    )
+}
+
+/// All releases have this text in a [`halted_reason`].
+pub(crate) const HALTED: &str = " has failed with these keys.";
 
 /// Whether a key is in one of these folders.
 pub fn is_reserved(key: &str) -> bool {

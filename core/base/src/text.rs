@@ -63,6 +63,42 @@ pub fn is_dns_label(name: &str) -> bool {
     name.len() <= 63 && name.bytes().all(|it| it.is_ascii_graphic() && !matches!(it, b'.' | b'\\'))
 }
 
+/// A text as one word for a shell, in quotes if it needs them. Control characters, which a page or a terminal would
+/// change, get the escapes of `$'…'`.
+pub fn shell_word(text: &str) -> Cow<'_, str> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:".contains(it);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.into();
+    }
+    let mut word = String::from("'");
+    for it in text.chars() {
+        match it {
+            '\'' => word.push_str(r"'\''"),
+            _ if is_control_or_bidi(it) => {
+                let escapes: String =
+                    it.to_string().bytes().map(|it| format!("\\{it:03o}")).collect();
+                word.push_str(&format!("'$'{escapes}''"));
+            }
+            _ => word.push(it),
+        }
+    }
+    (word + "'").into()
+}
+
+#[test]
+fn a_word_for_a_shell_has_quotes_and_no_control_characters() {
+    let cases = [
+        ("app/a.b", "app/a.b"),
+        ("", "''"),
+        ("订单 $(x)", "'订单 $(x)'"),
+        ("it's", r"'it'\''s'"),
+        ("a\nb", r"'a'$'\012''b'"),
+    ];
+    for (text, want) in cases {
+        assert_eq!(shell_word(text), want);
+    }
+}
+
 #[test]
 fn each_encoding_gives_the_same_text() {
     let text = "a = \"é😀\"\r\n";

@@ -47,6 +47,36 @@ editor.addEventListener("submit", () => (isSent = true));
 editor.addEventListener("keydown", (event) => {
   if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) $("[value=save]", editor).click();
 });
+
+// Unlike an assignment to the value, this command keeps the browser's undo.
+const insert = (part) => document.execCommand("insertText", false, part);
+const lineStart = () => text.value.slice(0, text.selectionStart).lastIndexOf("\n") + 1;
+
+/** Indents at the caret, or each selected line. */
+function indent() {
+  const step = /^\t/m.test(text.value) ? "\t" : "  ";
+  if (text.selectionStart === text.selectionEnd) return insert(step);
+  const start = (text.selectionStart = lineStart());
+  insert(text.value.slice(start, text.selectionEnd).replace(/^(?=.)/gm, step));
+  text.selectionStart = start;
+}
+
+let previousKey;
+text.addEventListener("keydown", (event) => {
+  const isLeaving = previousKey === "Escape"; // The keyboard must be able to leave (WCAG 2.1.2).
+  previousKey = event.key;
+  // An input method uses these keys itself.
+  if (event.isComposing || event.keyCode === 229) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || event.shiftKey) return;
+  if (event.key === "Tab" && !isLeaving) {
+    event.preventDefault();
+    indent();
+  } else if (event.key === "Enter") {
+    event.preventDefault();
+    insert(`\n${text.value.slice(lineStart(), text.selectionStart).match(/^[ \t]*/)[0]}`);
+  }
+});
+
 addEventListener("beforeunload", (event) => !isSent && text.value !== text.defaultValue && event.preventDefault());
 draw();
 reviewAfter(3000);

@@ -92,9 +92,10 @@ let index = performance
   ?.serverTiming?.find((it) => it.name === "index")?.description;
 
 function prepare(page = document) {
-  for (const code of $$(".shell code", page)) code.textContent = localised(code.textContent);
-  for (const button of $$(".shell [data-copy]", page))
-    button.dataset.copy = localised(button.dataset.copy);
+  for (const it of $$("[data-address]", page))
+    it.textContent = location.protocol === "https:" ? location.origin : location.host;
+  for (const it of $$("[data-address-flag]", page)) it.textContent = addressFlag();
+  for (const it of $$("[data-host]", page)) it.textContent = location.hostname.replace(/[[\]]/g, "");
   const number = Number(index).toLocaleString("en").replaceAll(",", "\u2009");
   for (const it of $$("[data-index]", page)) it.textContent = index ? `· index ${number}` : "";
   for (const time of $$("time", page)) {
@@ -114,8 +115,11 @@ function prepare(page = document) {
   const end = Math.floor((Date.now() + skew) / 60000) + 10; // A problem that has just begun needs room.
   for (const day of $$("svg.day", page)) day.setAttribute("viewBox", `${end - 1440} 0 1440 12`);
 }
-const localised = (text) =>
-  text.replace("localhost:8500", (location.protocol === "https:" ? "https://" : "") + location.host);
+/** Without the flag, a command would ask the agent of the user's machine, which may be in another cluster. */
+function addressFlag() {
+  if (["http://localhost:8500", "http://127.0.0.1:8500"].includes(location.origin)) return "";
+  return /^[\w.:/-]+$/.test(location.origin) ? ` -http-addr=${location.origin}` : ` -http-addr='${location.origin}'`;
+}
 prepare();
 setInterval(prepare, 10000);
 
@@ -243,7 +247,7 @@ function closeMenus() {
 // Copying. Browsers offer `navigator.clipboard` only over TLS and on localhost.
 
 async function copy(button) {
-  const text = button.dataset.copy;
+  const text = button.dataset.copy || button.previousElementSibling.textContent;
   await (navigator.clipboard?.writeText(text) ?? Promise.reject()).catch(() => {
     const area = make("textarea", { value: text, className: "vh" });
     button.after(area);
@@ -352,7 +356,7 @@ function find() {
   if ($(".palette") || !$("[data-palette]")) return;
   const list = make("ul", { id: "results", role: "listbox", ariaLabel: "Results" });
   const input = make("input", { type: "text", role: "combobox", ariaLabel: "Search", ariaExpanded: "true" });
-  input.placeholder = "Service, node, key or page";
+  input.placeholder = "Service, instance, address, node or key";
   input.autocomplete = "off";
   input.setAttribute("aria-controls", "results");
   const hint = make("p", {}, "Choose with ", make("kbd", {}, "↑"), make("kbd", {}, "↓"), make("kbd", {}, "Enter"));

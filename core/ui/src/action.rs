@@ -58,10 +58,11 @@ pub enum Done {
     Removed,
     Ended,
     Transferred,
+    Resumed,
 }
 
 /// The word in URLs and the text of each result, in the order of the variants.
-const RESULTS: [(Done, &str, &str); 11] = [
+const RESULTS: [(Done, &str, &str); 12] = [
     (Done::Saved, "saved", "Saved."),
     (Done::Deleted, "deleted", "Deleted."),
     (Done::Restored, "restored", "Restored."),
@@ -77,6 +78,7 @@ const RESULTS: [(Done, &str, &str); 11] = [
     (Done::Removed, "removed", "Removed."),
     (Done::Ended, "ended", "The sessions have ended."),
     (Done::Transferred, "transferred", "Leadership was transferred."),
+    (Done::Resumed, "resumed", "Resumed. Running instances try the current keys again."),
 ];
 
 impl Action {

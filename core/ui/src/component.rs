@@ -44,18 +44,6 @@ pub(crate) fn live_every(seconds: u32) -> Markup {
     }
 }
 
-/// Commands for a terminal that return the content of the page, each with a name.
-pub(crate) fn terminal(commands: &[(&str, String)]) -> Markup {
-    html! {
-        footer.shell aria-label="The same from a terminal" {
-            @for (name, command) in commands {
-                span { (name) }
-                span { code { (command) } " " (copy(command, "command")) }
-            }
-        }
-    }
-}
-
 /// The rows with the causes of an object's problems, in a table with `columns` columns.
 pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
     html! {
@@ -66,6 +54,8 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
                     @if problem.health == Health::Maintenance {
                         " in maintenance"
                         @if !problem.output.is_empty() { ": " (shortened(problem.output, 1)) }
+                    } @else if problem.health == Health::Starting {
+                        " starting: " (shortened(problem.output, 1)) " has no result yet"
                     } @else {
                         " " code { (shortened(problem.output, 1)) }
                     }
@@ -73,7 +63,8 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
             }
         }
         @if PROBLEMS_MAX < problems.len() {
-            tr.why { td colspan=(columns) { "and " (problems.len() - PROBLEMS_MAX) " more problems" } }
+            @let count = problems.len() - PROBLEMS_MAX;
+            tr.why { td colspan=(columns) { "and " (count) " more problem" @if count != 1 { "s" } } }
         }
     }
 }
@@ -82,6 +73,18 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
 /// The outputs of `count` checks share the space.
 pub(crate) fn shortened(output: &str, count: usize) -> &str {
     &output[..output.floor_char_boundary(OUTPUT_LEN_MAX / count)]
+}
+
+/// A text that was written for a terminal. Its parts between backticks are code.
+pub(crate) fn with_code(text: &str) -> Markup {
+    let is_paired = text.matches('`').count().is_multiple_of(2);
+    html! {
+        @if is_paired {
+            @for (n, part) in text.split('`').enumerate() {
+                @if n.is_multiple_of(2) { (part) } @else { code { (part) } }
+            }
+        } @else { (text) }
+    }
 }
 
 /// The first names of a list, and the number of the others.

@@ -29,7 +29,7 @@ pub struct Frame<'a> {
     pub server: &'a str,
     /// The number of services with a critical instance.
     pub critical_services: usize,
-    /// The number of nodes with a critical check.
+    /// The number of nodes of which an own check is critical.
     pub critical_nodes: usize,
     /// The services of which most instances have failed together, and whether clients still get those.
     pub mass_failures: Vec<(&'a str, bool)>,
@@ -225,9 +225,7 @@ impl Frame<'_> {
                 }
                 button.plain.script.keys type="button" data-help { kbd aria-hidden="true" { "?" } "Keyboard" }
                 @if self.has_acl { (controls_slot()) }
-                small {
-                    "Tribune " (env!("CARGO_PKG_VERSION")) @if !self.server.is_empty() { " on " (self.server) }
-                }
+                small { "Tribune " (env!("CARGO_PKG_VERSION")) }
             }
         }
     }

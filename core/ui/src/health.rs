@@ -7,6 +7,8 @@ use maud::{Markup, html};
 #[allow(missing_docs)] // The words are those of the API.
 pub enum Health {
     Passing,
+    /// A check has no result yet. The API calls that critical.
+    Starting,
     /// An operator has put the object into maintenance.
     Maintenance,
     Warning,
@@ -15,12 +17,14 @@ pub enum Health {
 
 impl Health {
     /// All values, the worst first.
-    pub const ALL: [Self; 4] = [Self::Critical, Self::Warning, Self::Maintenance, Self::Passing];
+    pub const ALL: [Self; 5] =
+        [Self::Critical, Self::Warning, Self::Maintenance, Self::Starting, Self::Passing];
 
     /// The word in URLs and texts.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Passing => "passing",
+            Self::Starting => "starting",
             Self::Maintenance => "maintenance",
             Self::Warning => "warning",
             Self::Critical => "critical",
@@ -36,6 +40,7 @@ impl Health {
     pub(crate) const fn class(self) -> &'static str {
         match self {
             Self::Passing => "pass",
+            Self::Starting => "none",
             Self::Maintenance => "hold",
             Self::Warning => "warn",
             Self::Critical => "crit",
@@ -46,6 +51,7 @@ impl Health {
     pub(crate) const fn letter(self) -> &'static str {
         match self {
             Self::Passing => "",
+            Self::Starting => "g",
             Self::Maintenance => "h",
             Self::Warning => "w",
             Self::Critical => "c",

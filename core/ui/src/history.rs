@@ -40,7 +40,7 @@ pub(crate) fn day(periods: &[Period]) -> Markup {
         [Period { health: Health::Passing, start, .. }, rest @ ..] => (minute(*start), rest),
         _ => (0, periods),
     };
-    let label = match periods.len() {
+    let label = match periods.iter().filter(|it| it.health != Health::Starting).count() {
         0 => "no problems".to_owned(),
         1 => "1 period with problems".to_owned(),
         count => format!("{count} periods with problems"),

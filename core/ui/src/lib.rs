@@ -20,6 +20,8 @@
 
 mod action;
 pub mod asset;
+#[doc(hidden)]
+pub mod compat;
 mod component;
 mod diff;
 mod frame;
@@ -30,6 +32,8 @@ mod link;
 mod list;
 pub mod page;
 mod permission;
+mod rollout;
+mod shell;
 pub mod user;
 
 pub use action::{Action, Done};
@@ -40,6 +44,7 @@ pub use highlight::Syntax;
 pub use history::{Event, Period};
 pub use link::{Links, form_encoded, instance_anchor, key_path, segment};
 pub use list::{Counts, List, Order};
+pub use rollout::HaltedRollout;
 
 /// A page of the web interface.
 pub trait Page {
@@ -55,5 +60,11 @@ pub trait Page {
 
 /// Renders the complete document.
 pub fn render(page: &impl Page) -> String {
-    page.frame().document(page.title(), &page.content()).into_string()
+    render_with_rollouts(page, &[])
+}
+
+/// Like [`render`], with a note for each halted rollout.
+pub fn render_with_rollouts(page: &impl Page, halted: &[HaltedRollout]) -> String {
+    let content = maud::html! { (rollout::notes(halted, page.frame())) (page.content()) };
+    page.frame().document(page.title(), &content).into_string()
 }

@@ -37,7 +37,7 @@ impl Links {
     }
 
     /// The page of an instance.
-    pub(crate) fn instance(&self, service: &str, node: &str, id: &str) -> String {
+    pub fn instance(&self, service: &str, node: &str, id: &str) -> String {
         format!("{}/instances/{}/{}", self.service(service), segment(node), segment(id))
     }
 

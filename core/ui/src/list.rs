@@ -34,7 +34,7 @@ pub enum Order {
 /// The number of objects with each health.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Counts {
-    counts: [usize; 4],
+    counts: [usize; Health::ALL.len()],
 }
 
 impl List {
@@ -44,6 +44,11 @@ impl List {
     /// The rows of `all` that are on this page.
     pub fn on_page<T>(&self, all: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         all.skip(self.page.saturating_mul(Self::PAGE_LEN)).take(Self::PAGE_LEN)
+    }
+
+    /// Whether the list omits rows, which a command would print.
+    pub(crate) const fn is_filtered(&self) -> bool {
+        !self.filter.is_empty() || self.health.is_some()
     }
 
     /// The URL of the same list with other parameters.
@@ -97,8 +102,10 @@ impl List {
 
     /// The controls above the list. `counts` are the rows that match the filter.
     pub(crate) fn controls(&self, counts: Counts, what: &str, hint: &str) -> Markup {
-        // Few lists contain objects in maintenance.
-        let is_usual = |it: &Health| *it != Health::Maintenance || counts.of(*it) != 0;
+        // Few lists contain objects that start or are in maintenance.
+        let is_usual = |it: &Health| {
+            ![Health::Maintenance, Health::Starting].contains(it) || counts.of(*it) != 0
+        };
         let choices = [None].into_iter().chain(Health::ALL.into_iter().filter(is_usual).map(Some));
         html! {
             form.filter role="search" {

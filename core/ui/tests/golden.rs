@@ -12,34 +12,38 @@ use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
     Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent, Agents,
     CheckRow, Cluster, Comparison, Consumer, ConsumerList, Consumers, Datacenters, Editor, Fact,
-    Failure, Field, Finding, FlagKind, FlagRow, Flags, Folder, Found, Hit, Instance,
-    InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes, Pane, Question,
-    RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow, Services, Session,
-    Size, TreeRow, Tried, Value, Verdict, Version, Versions,
+    Failure, Field, Finding, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, Folder,
+    Found, Hit, Instance, InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService,
+    Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service,
+    ServiceRow, Services, Session, Size, TreeRow, Tried, Value, Verdict, Version, Versions,
 };
 use tribune_ui::user::{self, User};
 use tribune_ui::{
-    Action, Counts, Datacenter, Done, Event, Frame, Health, Links, List, Order, Period, Problem,
-    Section, Syntax, WanServer, render,
+    Action, Counts, Datacenter, Done, Event, Frame, HaltedRollout, Health, Links, List, Order,
+    Period, Problem, Section, Syntax, WanServer, render, render_with_rollouts,
 };
 
 /// The pages with `text` in each field that can contain any text.
 fn pages(text: &str) -> Vec<(&'static str, String)> {
-    let list = List { filter: text.to_owned(), ..List::default() };
+    let (list, all) = (List { filter: text.to_owned(), ..List::default() }, List::default());
     let frame = || frame(text, Section::Services);
     let (title, similar) = (text.to_owned(), vec![(text, "a".to_owned())]);
     let hit = Hit { section: Section::Nodes, name: text.to_owned(), link: "a".to_owned() };
     let leaderless = Frame { is_unconfirmed: true, ..frame() };
     let fields = vec![("value", text), (text, text)];
+    let details = vec![FlagDetails { switch: None, description: text.to_owned() }];
     let mut pages = vec![
         ("services", render(&services(text, &list))),
         ("service", render(&service(text, &list))),
         ("instance", render(&instance(text, &list))),
         ("consumers", render(&consumers(text))),
-        ("nodes", render(&nodes(text, &list))),
+        (
+            "nodes",
+            render_with_rollouts(&nodes(text, &list), &[halted(text), halted(text), halted(text)]),
+        ),
         ("node", render(&node(text))),
         ("locks", render(&locks(text, &list))),
-        ("flags", render(&flags(text, &list))),
+        ("flags", render(&FlagsWithDetails { flags: flags(text, &all), details })),
         ("cluster", render(&cluster(text))),
         ("leaderless", render(&Cluster { frame: leaderless, ..cluster(text) })),
         ("datacenters", render(&Datacenters { frame: frame(), unreachable: Some("dc2") })),
@@ -308,6 +312,18 @@ fn nodes<'a>(text: &'a str, list: &'a List) -> Nodes<'a> {
         invalid_filter: None,
         counts: counts(&[(Health::Critical, 1)]),
         rows: vec![row],
+    }
+}
+
+fn halted(text: &str) -> HaltedRollout {
+    let [application, instance, reason, folder, key] = [text; 5].map(str::to_owned);
+    HaltedRollout {
+        application,
+        instance,
+        reason,
+        is_running: true,
+        folder,
+        records: vec![(key, Index(7))],
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_api::delivery::reports_of;
+use tribune_api::delivery::{failures_key, reports_of};
 use tribune_client::follow::BlockingQuery;
 use tribune_client::kv::Pair;
 use tribune_client::rows::{Rows, Update};
@@ -14,7 +14,6 @@ use crate::feed::read::{Failure, Reader};
 use crate::progress::State;
 use crate::report::Report;
 use crate::source::What;
-use crate::turns::failures_key;
 
 /// A report, compared with the keys of this moment.
 #[derive(Clone, Debug)]

@@ -63,10 +63,10 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     let (outbox, reports) = watch::channel(None);
     let (on_stored, stored) = watch::channel(None);
     let mut reporter = settings.report.as_ref().map(Reporter::new);
-    let (id, policy) = (settings.report.as_ref().map(|it| it.id.clone()), settings.policy);
+    let (name, id) = settings.report.clone().map(|it| (it.name, it.id)).unwrap_or_default();
+    let policy = settings.policy;
     let delivery = Delivery::new(settings, api);
-    let rollout =
-        SharedRollout::new(Rollout::new(id.unwrap_or_default(), policy, delivery.good_version()));
+    let rollout = SharedRollout::new(Rollout::new(name, id, policy, delivery.good_version()));
     let turns = reporter.as_ref().zip(policy.max_parallel);
     let turns =
         turns.map(|(reporter, count)| Turns::new(&rollout, outbox.subscribe(), reporter, count));

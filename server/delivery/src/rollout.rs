@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use tribune_api::delivery::halted_reason;
 
 use crate::progress::State;
 
@@ -100,6 +101,8 @@ struct Rejection {
 
 #[derive(Debug)]
 pub(crate) struct Rollout {
+    /// The name after `-report`.
+    application: String,
     id: String,
     policy: Policy,
     good: Option<Version>,
@@ -141,9 +144,15 @@ impl FailedChange {
 
 impl Rollout {
     /// `good` is the version of the last good copy.
-    pub(crate) const fn new(id: String, policy: Policy, good: Option<Version>) -> Self {
+    pub(crate) const fn new(
+        application: String,
+        id: String,
+        policy: Policy,
+        good: Option<Version>,
+    ) -> Self {
         let (stage, turn) = (Stage::Unstarted(None), Turn::Unwanted);
         Self {
+            application,
             id,
             policy,
             good,
@@ -237,10 +246,7 @@ impl Rollout {
             return false;
         }
         self.rejection = self.failure_of(offer.version).map(|it| {
-            let text = format!(
-                "{} has failed with these keys. Change them, or run `tribune delivery resume`",
-                it.instance
-            );
+            let text = halted_reason(&it.instance, &self.application);
             // An instance that has restarted must not hide its own failure.
             let state = if it.instance == self.id {
                 State::Failed(it.reason.clone())

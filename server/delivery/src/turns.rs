@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
-use tribune_api::delivery::rollout_of;
+use tribune_api::delivery::{failures_key, rollout_of};
 use tribune_base::hash::fnv1a;
 use tribune_client::follow::BlockingQuery;
 use tribune_client::kv::{self, Pair};
@@ -214,10 +214,6 @@ impl<'a> Turns<'a> {
 async fn present<T: Clone>(values: &mut watch::Receiver<Option<T>>) -> T {
     let value = values.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
     value.expect("the sender lasts as long as the process")
-}
-
-pub(crate) fn failures_key(application: &str) -> String {
-    rollout_of(application) + "failures"
 }
 
 fn decode(stored: Option<&Pair>) -> Result<Vec<FailedChange>, RequestError> {

@@ -111,6 +111,10 @@ impl Browser {
             if self.eval(&is_found) == true {
                 return;
             }
+            // In the editor, Tab alone indents.
+            if self.eval(&format!("{focused}.matches('[data-editor] textarea')")) == true {
+                self.press(ESCAPE);
+            }
             self.press(TAB);
         }
         panic!("the keyboard does not reach {name:?}");

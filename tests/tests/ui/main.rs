@@ -7,13 +7,15 @@ mod access;
 mod accessibility;
 mod actions;
 mod browser;
+mod commands;
 mod flags;
+mod status;
 mod team;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::Agent;
 
-use browser::{Browser, ENTER};
+use browser::{Browser, ENTER, TAB};
 
 /// The setting that keeps the history of the keys in `app/`.
 const HISTORY: &str = r#"-hcl=kv_history = [{ prefix = "app/" }]"#;
@@ -92,4 +94,21 @@ fn a_value_that_two_users_edit_is_not_overwritten() {
         browser.wait_for(".note", "Restored.");
         assert_eq!(stored(), "one\nthree\n");
     }
+}
+
+#[test]
+#[ignore = "needs Chromium and its driver: use .ci/run processes"]
+fn the_editor_indents_and_the_search_finds_an_instance_by_its_address() {
+    let agent = Agent::dev();
+    let browser = Browser::start(&agent, true);
+    browser.open("dc1/kv/a/edit");
+    browser.wait_until("document.activeElement.matches('textarea')");
+    browser.press(&format!("db:{ENTER}{TAB}host: a{ENTER}pool: 1"));
+    browser.choose("Save");
+    browser.wait_for(".note", "Saved.");
+    assert_eq!(agent.get("/v1/kv/a?raw").text(), "db:\n  host: a\n  pool: 1");
+
+    register(&agent, "web", "passing");
+    browser.press(&format!("/10.0.0.9:80{ENTER}"));
+    browser.wait_until("location.pathname.endsWith('/services/web/instances/n9/web')");
 }

@@ -12,8 +12,8 @@ use tribune_base::visits::counted;
 use super::classes::Members;
 use super::fail_open::Condition;
 use super::{
-    Entry, Group, HealthInstance, Instance, Node, Position, Service, Status, Table, aggregate,
-    fold, named,
+    Check, Entry, Group, HealthInstance, Instance, Node, Position, Service, Status, Table,
+    aggregate, fold, named,
 };
 use crate::reader::Reader;
 
@@ -35,12 +35,12 @@ pub(super) struct Statuses {
 /// An instance with its status.
 type StatusRow = (Arc<Node>, Arc<Service>, Status);
 
-/// How much of the catalog has failed. Maintenance is no failure.
+/// How much of the catalog has failed. Neither maintenance nor a check without a result is a failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Critical {
     /// The number of services with a critical instance.
     pub services: usize,
-    /// The number of nodes with a critical check, also of a service.
+    /// The number of nodes of which an own check is critical.
     pub nodes: usize,
 }
 
@@ -86,14 +86,22 @@ impl<'a> Reader<'a> {
     }
 
     fn count_critical(self) -> Critical {
+        let is_failure = |it: &Check| aggregate([it]) == Status::Critical && !it.is_starting();
         let checks = self.checks_from(Some(Status::Critical), Position::default());
-        let nodes: BTreeSet<_> =
-            checks.filter(|it| aggregate([*it]) == Status::Critical).map(|it| &it.node).collect();
-        let entries = nodes.iter().filter_map(|it| self.entry(it));
+        let (mut places, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+        for check in checks.filter(|it| is_failure(it)) {
+            places.insert(&check.node);
+            if check.is_of_node() {
+                nodes.insert(&check.node);
+            }
+        }
+        let entries = places.iter().filter_map(|it| self.entry(it));
         let instances =
             entries.flat_map(|entry| entry.services.values().map(|it| entry.health(it)));
-        let failed =
-            instances.filter(|it| aggregate(it.checks.iter().copied()) == Status::Critical);
+        let failed = instances.filter(|it| {
+            aggregate(it.checks.iter().copied()) == Status::Critical
+                && it.checks.iter().any(|it| is_failure(it))
+        });
         let names =
             failed.map(|it| &*it.service.name).filter(|it| self.sees(Resource::Service, it));
         Critical { services: names.map(fold).collect::<BTreeSet<_>>().len(), nodes: nodes.len() }

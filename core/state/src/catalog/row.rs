@@ -270,6 +270,15 @@ impl Check {
         self.kind.split_once(UNUSUAL_STATUS).map_or(&self.kind, |it| it.0)
     }
 
+    /// Whether it is critical only because it has no result yet. The catalog can tell that only of the kinds whose
+    /// failures always have an output.
+    pub fn is_starting(&self) -> bool {
+        self.status == Status::Critical
+            && self.create == self.modify
+            && self.output.is_empty()
+            && ["grpc", "h2ping", "http", "tcp", "udp"].contains(&self.kind_word())
+    }
+
     /// Whether the check is about the node as a whole, and so about every service on it.
     pub const fn is_of_node(&self) -> bool {
         self.service_id.is_empty()

@@ -116,11 +116,6 @@ impl Render for Fact {
     }
 }
 
-/// The request for a path below `/v1/acl/`, for a terminal.
-pub(super) fn request(path: &str) -> (&'static str, String) {
-    ("API", format!("curl -H \"X-Consul-Token: $TOKEN\" localhost:8500/v1/acl/{path}"))
-}
-
 impl Page for AclEditor<'_> {
     fn frame(&self) -> &Frame<'_> {
         &self.frame
@@ -160,12 +155,26 @@ impl Page for AclOff<'_> {
             div.top { h1 { "Access" } }
             div.empty {
                 h2 { "Access control is off" }
-                p {
-                    "Each client that reaches an agent may do everything. Add this to the configuration of the "
-                    "servers, restart them, and create the first token with " code { "tribune acl bootstrap" } "."
+                p { "Each client that reaches an agent may do everything. These steps lock no program out:" }
+                ol.steps {
+                    li { "Turn on TLS, or tokens will cross the network in plain text." }
+                    li {
+                        "Add this to the configuration of all servers, and run " code { "tribune reload" } " on each."
+                        pre.block tabindex="0" { code { (PERMISSIVE) } }
+                    }
+                    li {
+                        "Run " code { "tribune acl bootstrap" } ", and give each program a token. "
+                        "The agents log which permissions are still missing."
+                    }
+                    li { "When the logs are quiet, remove " code { "mode" } " and reload again." }
                 }
-                pre.block tabindex="0" { code { "acl {\n  enabled        = true\n  default_policy = \"deny\"\n}" } }
             }
         }
     }
 }
+
+const PERMISSIVE: &str = r#"acl {
+  enabled        = true
+  default_policy = "deny"
+  mode           = "permissive"
+}"#;

@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 use tribune_acl::Resource;
 
-use super::acl::{AclKind, Fact, KINDS, request};
+use super::acl::{AclKind, Fact, KINDS};
 use crate::Page;
 use crate::action::{Action, checkbox};
-use crate::component::{live, terminal};
+use crate::component::live;
 use crate::frame::Frame;
 use crate::link::segment;
 use crate::list::List;
@@ -71,7 +71,12 @@ impl Page for AclList<'_> {
             @if let Some(first) = self.rows.first() { (self.table(first)) }
             @else if *self.list == List::default() { div.empty { h2 { "No " (plural) } p { (purpose(kind)) } } }
             @else { (self.list.no_match(&plural)) }
-            (terminal(&[request(kind.path()), ("Command", format!("tribune acl {} list", kind.word()))]))
+            @if !self.list.is_filtered() {
+                (self.frame.terminal(&[
+                    self.frame.curl(&format!("/v1/acl/{}", kind.path())),
+                    self.frame.cli(&format!("acl {} list", kind.word()), &[], &[]),
+                ]))
+            }
         }
     }
 }

@@ -4,10 +4,10 @@ use maud::{Markup, html};
 use tribune_acl::{Access, Resource, Rules, Scope};
 
 use super::AclRow;
-use super::acl::{AclKind, request};
+use super::acl::AclKind;
 use crate::Page;
 use crate::action::{Action, edit, menu};
-use crate::component::{heading, live, note, section, terminal};
+use crate::component::{heading, live, note, section};
 use crate::frame::Frame;
 use crate::highlight::{Syntax, listing};
 use crate::link::segment;
@@ -125,9 +125,9 @@ impl Page for AclObject<'_> {
                     }
                 }
             }
-            (terminal(&[
-                request(&format!("{word}/{id}")),
-                ("Command", format!("tribune acl {word} read -{flag}={id}")),
+            (self.frame.terminal(&[
+                self.frame.curl(&format!("/v1/acl/{word}/{}", segment(id))),
+                self.frame.cli(&format!("acl {word} read"), &[(flag, id)], &[]),
             ]))
         }
     }

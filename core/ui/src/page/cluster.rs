@@ -8,11 +8,12 @@ use tribune_base::time::{Duration, WallTime};
 use super::datacenters;
 use crate::Page;
 use crate::action::{Action, menu};
-use crate::component::{ago, live_every, milliseconds, note, section, terminal, time};
+use crate::component::{ago, live_every, milliseconds, note, section, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, log};
 use crate::link::segment;
+use crate::shell::ShellCommand;
 
 /// The state of a cluster, as its leader sees it.
 #[derive(Clone, Debug)]
@@ -148,16 +149,27 @@ impl Page for Cluster<'_> {
                 }
                 (log("Member history", &self.members))
             }
-            (terminal(&[
-                ("API", "curl localhost:8500/v1/operator/autopilot/state".to_owned()),
-                ("Command", "tribune operator raft list-peers".to_owned()),
-                ("Diagnosis", "tribune operator diagnose".to_owned()),
-            ]))
+            (self.frame.terminal(&self.commands()))
         }
     }
 }
 
 impl Cluster<'_> {
+    fn commands(&self) -> [ShellCommand; 3] {
+        let frame = &self.frame;
+        let diagnosis =
+            ShellCommand { label: "Diagnosis", ..frame.cli("operator diagnose", &[], &[]) };
+        if frame.is_unconfirmed {
+            let peers = frame.cli("operator raft list-peers -stale", &[], &[]);
+            return [frame.curl("/v1/operator/raft/configuration?stale"), peers, diagnosis];
+        }
+        [
+            frame.curl("/v1/operator/autopilot/state"),
+            frame.cli("operator raft list-peers", &[], &[]),
+            diagnosis,
+        ]
+    }
+
     fn actions(&self) -> Markup {
         let actions = [Action::Transfer, Action::Autopilot, Action::RemoveServer];
         let name = segment(self.frame.datacenter);

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::Page;
-use crate::component::{ago, live_every, milliseconds, note, terminal};
+use crate::component::{ago, live_every, milliseconds, note};
 use crate::frame::{Datacenter, Frame};
 
 /// The list of datacenters, which are part of the frame.
@@ -32,13 +32,13 @@ impl Page for Datacenters<'_> {
             @if self.frame.datacenters.len() == 1 {
                 div.empty {
                     h2 { "No other datacenter" }
-                    p { "Join a server of this datacenter with a server of another one." }
+                    p { "Run this on a server of this datacenter, with the address of a server of another one." }
                     pre.block tabindex="0" { code { "tribune join -wan 10.2.0.1" } }
                 }
             }
-            (terminal(&[
-                ("API", "curl localhost:8500/v1/catalog/datacenters".to_owned()),
-                ("Command", "tribune members -wan".to_owned()),
+            (self.frame.terminal(&[
+                self.frame.curl("/v1/catalog/datacenters"),
+                self.frame.cli("catalog datacenters", &[], &[]),
             ]))
         }
     }

@@ -61,9 +61,10 @@ impl Editor<'_> {
                         pre.value.script aria-hidden="true" data-paint {}
                         // HTML ignores a line end at the start of a text area.
                         textarea #text name="value" spellcheck="false" autocapitalize="off"
-                            autocomplete="off" aria-describedby="verdict" autofocus { "\n" (self.text) }
+                            autocomplete="off" aria-describedby="verdict indent" autofocus { "\n" (self.text) }
                     }
                 }
+                p.hint.script.only-wide #indent { "Tab indents. To leave the editor, press Escape and then Tab." }
                 div #review { (self.review()) (self.buttons(page)) }
             }
             script src=(links.asset(&EDITOR)) defer {}

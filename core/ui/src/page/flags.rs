@@ -4,11 +4,13 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
+use tribune_base::text::shell_word;
 
-use crate::component::{heading, hidden, live_every, note, terminal};
+use crate::component::{heading, hidden, live_every, note};
 use crate::frame::Frame;
 use crate::link::key_path;
 use crate::list::List;
+use crate::shell::{ShellCommand, example};
 use crate::{Action, Page};
 
 /// The flags of a set, and the sets in it.
@@ -32,13 +34,22 @@ pub struct Flags<'a> {
     pub rows: Vec<FlagRow<'a>>,
 }
 
-/// The flags of a set, with the kill switches of those whose variants are booleans.
+/// The flags of a set, with their details.
 #[derive(Clone, Debug)]
-pub struct FlagsWithSwitches<'a> {
+pub struct FlagsWithDetails<'a> {
     /// The page.
     pub flags: Flags<'a>,
     /// One for each row.
-    pub switches: Vec<Option<KillSwitch>>,
+    pub details: Vec<FlagDetails>,
+}
+
+/// What only a flag with variants has.
+#[derive(Clone, Debug, Default)]
+pub struct FlagDetails {
+    /// Its kill switch, if its variants are booleans.
+    pub switch: Option<KillSwitch>,
+    /// Its field `description`, or an empty text.
+    pub description: String,
 }
 
 /// What the kill switch of a flag does next.
@@ -143,7 +154,7 @@ impl Page for Flags<'_> {
     }
 }
 
-impl Page for FlagsWithSwitches<'_> {
+impl Page for FlagsWithDetails<'_> {
     fn frame(&self) -> &Frame<'_> {
         self.flags.frame()
     }
@@ -153,15 +164,14 @@ impl Page for FlagsWithSwitches<'_> {
     }
 
     fn content(&self) -> Markup {
-        self.flags.content_with(&self.switches)
+        self.flags.content_with(&self.details)
     }
 }
 
 impl Flags<'_> {
-    fn content_with(&self, switches: &[Option<KillSwitch>]) -> Markup {
-        let (links, set) = (&self.frame.links, key_path(self.set, false));
-        let base = if set.is_empty() { String::new() } else { format!("v1/flags/{set}") };
-        let example = format!("tribune kv put flags/{set}dark true");
+    pub(crate) fn content_with(&self, details: &[FlagDetails]) -> Markup {
+        let (links, folder) =
+            (&self.frame.links, format!("flags/{}", String::from_utf8_lossy(self.set)));
         html! {
             (self.heading())
             (self.frame.result())
@@ -170,7 +180,7 @@ impl Flags<'_> {
                     div.empty {
                         h2 { "No flags" }
                         p { "A flag is a key below " code { "flags/" } ", which programs read through OpenFeature." }
-                        pre.block tabindex="0" { code { (example) } }
+                        (example(&self.frame.cli("kv put", &[], &[&format!("{folder}dark"), "true"])))
                     }
                 }))
             } @else {
@@ -183,13 +193,21 @@ impl Flags<'_> {
                         "Sets" @for it in &self.sets { " " a.button href=(links.flags(it)) { (last(it)) } }
                     }
                 }
-                div #flags { (self.table(switches)) }
+                div #flags { (self.table(details)) }
             }
-            (terminal(&[
-                ("API", format!("curl -X POST localhost:8500/{base}ofrep/v1/evaluate/flags")),
-                ("Command", format!("tribune kv get -recurse flags/{set}")),
-            ]))
+            @if !self.list.is_filtered() { (self.frame.terminal(&self.commands(&folder))) }
         }
+    }
+
+    fn commands(&self, folder: &str) -> [ShellCommand; 2] {
+        let set = key_path(self.set, false);
+        let base = if set.is_empty() { String::new() } else { format!("/v1/flags/{set}") };
+        let target = format!("{}/ofrep/v1/evaluate/flags", base.trim_end_matches('/'));
+        let options = match self.context {
+            _ if self.context.is_empty() || self.invalid.is_some() => "-X POST ".to_owned(),
+            context => format!("-d {} ", shell_word(&format!(r#"{{"context":{context}}}"#))),
+        };
+        [self.frame.curl_with(&options, &target), self.frame.cli("kv get -recurse", &[], &[folder])]
     }
 
     fn heading(&self) -> Markup {
@@ -220,7 +238,8 @@ impl Flags<'_> {
         }
     }
 
-    fn table(&self, switches: &[Option<KillSwitch>]) -> Markup {
+    fn table(&self, details: &[FlagDetails]) -> Markup {
+        let plain = FlagDetails::default();
         let is_tried = !self.context.is_empty() && self.invalid.is_none();
         html! {
             @if !self.rows.is_empty() {
@@ -234,7 +253,7 @@ impl Flags<'_> {
                         }
                     }
                     @for (n, row) in self.rows.iter().enumerate() {
-                        (self.row(row, switches.get(n).copied().flatten(), is_tried))
+                        (self.row(row, details.get(n).unwrap_or(&plain), is_tried))
                     }
                 }
             } @else if self.sets.is_empty() { (self.list.no_match("flags")) }
@@ -242,14 +261,18 @@ impl Flags<'_> {
         }
     }
 
-    fn row(&self, row: &FlagRow<'_>, switch: Option<KillSwitch>, is_tried: bool) -> Markup {
+    fn row(&self, row: &FlagRow<'_>, details: &FlagDetails, is_tried: bool) -> Markup {
+        let switch = details.switch;
         let link = self.frame.links.key(row.key);
         let name = row.key.rsplit(|it| *it == b'/').next().unwrap_or_default();
         let name = percent_encode(name, NON_ALPHANUMERIC);
         html! {
             tbody id={ "f-" (name) } {
                 tr {
-                    td.fill { a.name href=(link) { (row.name) } }
+                    td.fill {
+                        a.name href=(link) { (row.name) }
+                        @if !details.description.is_empty() { p.soft { (short(&details.description)) } }
+                    }
                     td.fill.w2[is_tried] {
                         @match switch {
                             Some(KillSwitch::TurnOn) => (FlagKind::Boolean(false).description()),

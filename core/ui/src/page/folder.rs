@@ -8,6 +8,7 @@ use super::{Instances, as_text, consumers};
 use crate::action::{Action, menu};
 use crate::component::time;
 use crate::list::List;
+use crate::shell::example;
 use crate::{Frame, Page};
 
 /// The content of a folder.
@@ -78,10 +79,8 @@ impl Preview<'_> {
     /// The beginning of the value. A name that suggests a secret hides it from people who look at the same screen.
     fn content(&self, name: &str) -> Markup {
         let name = name.to_lowercase();
-        let is_secret = ["credential", "passw", "private", "secret", "token"]
-            .iter()
-            .any(|it| name.contains(it))
-            || name.ends_with("key");
+        let is_secret =
+            SECRET_WORDS.split(' ').any(|it| name.contains(it)) || name.ends_with("key");
         let starts_character = |at: &usize| self.value[*at] & 0xc0 != 0x80;
         let end =
             (PREVIEW_LEN..self.value.len()).find(starts_character).unwrap_or(self.value.len());
@@ -97,6 +96,10 @@ impl Preview<'_> {
 }
 
 const PREVIEW_LEN: usize = 80;
+
+/// In English, simplified and traditional Chinese, Japanese, Korean and Russian.
+const SECRET_WORDS: &str = "credential passw private secret token 密码 口令 密钥 秘钥 私钥 令牌 凭证 凭据 \
+    密碼 密鑰 金鑰 私鑰 權杖 憑證 パスワード トークン 秘密 비밀 암호 토큰 пароль секрет токен";
 
 impl Folder {
     pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
@@ -119,7 +122,8 @@ impl Folder {
                 div.empty {
                     h2 { "No keys" }
                     p { "Keys hold configuration and other small values, up to 512 kB each." }
-                    pre.block tabindex="0" { code { "tribune kv put app/colour blue" } }
+                    @let folder = if page.key.is_empty() { "app/" } else { &page.name };
+                    (example(&page.frame.cli("kv put", &[], &[&format!("{folder}colour"), "blue"])))
                 }
             };
             return if page.frame.allows(Action::CreateKey, page.key) {

@@ -3,12 +3,11 @@
 use maud::{Markup, html};
 use tribune_acl::Resource;
 
-use super::keys::shell_word;
 use super::node::CheckRow;
 use super::service::{ACTIONS, Instance, SERVERS};
 use crate::Page;
 use crate::action::menu;
-use crate::component::{copy, heading, live, section, terminal, time};
+use crate::component::{copy, heading, live, section, time};
 use crate::frame::{Frame, Section};
 use crate::history::{Event, day, log};
 
@@ -57,7 +56,6 @@ impl Page for InstanceDetails<'_> {
             a href=(links.service(self.service)) { (self.service) } " /"
         };
         let title = html! { (self.instance.health.symbol()) (self.instance.id) };
-        let (datacenter, service) = (shell_word(self.frame.datacenter), shell_word(self.service));
         html! {
             (heading(&breadcrumbs, &title, &self.actions()))
             (self.frame.result())
@@ -66,7 +64,7 @@ impl Page for InstanceDetails<'_> {
                 div { (section("checks", "Checks", &self.checks())) (log("History", &self.history)) }
                 (section("definition", "Definition", &self.definition()))
             }
-            (terminal(&[("Command", format!("tribune services show -datacenter={datacenter} -- {service}"))]))
+            (self.frame.terminal(&[self.frame.cli("services show", &[], &[self.service])]))
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use crate::component::{section, shortened};
+use crate::component::{section, shortened, with_code};
 
 /// The instances of `tribune env` and `tribune template` that report on a folder.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +50,7 @@ impl Instances {
                 @for (state, group) in self.groups.iter().take(GROUPS_MAX) { (state.row(group)) }
             }
             @if self.is_incomplete || GROUPS_MAX < self.groups.len() {
-                p.page { "There are more reports. " code { "tribune delivery status" } " lists all." }
+                p.page { "There are more reports. " code { "tribune delivery status NAME" } " lists all of an application." }
             }
         };
         html! { @if self.is_incomplete || !self.groups.is_empty() { (section("instances", "Instances that read these keys", &table)) } }
@@ -74,7 +74,7 @@ impl InstanceState {
                         (ids[..ids.len().min(IDS_MAX)].join(", "))
                         @if IDS_MAX < ids.len() { " and " (ids.len() - IDS_MAX) " more" }
                         @if self.has_ended { " " span.tag { "ended" } }
-                        @if !self.reason.is_empty() { p.soft { (shortened(&self.reason, 4)) } }
+                        @if !self.reason.is_empty() { p.soft { (with_code(shortened(&self.reason, 4))) } }
                     }
                     td.w2.soft { code { (self.version) } }
                     td.w3.r.soft { @if *index != 0 { (index) } }

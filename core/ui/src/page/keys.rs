@@ -8,8 +8,10 @@ use tribune_acl::Resource;
 use super::versions::history;
 use super::{Comparison, Editor, Folder, Found, Restore, Value, Version, Versions};
 use crate::Page;
-use crate::component::{bytes, heading, live, live_every, terminal};
+use crate::component::{bytes, heading, live, live_every};
 use crate::frame::{Frame, Section};
+use crate::link::key_path;
+use crate::shell::ShellCommand;
 
 /// A folder, a key, or the editor of a key.
 #[derive(Clone, Debug)]
@@ -133,7 +135,7 @@ impl Keys<'_> {
                 (self.tree())
                 div { (pane) }
             }
-            (terminal(&self.commands()))
+            (self.frame.terminal(&self.commands()))
         }
     }
 
@@ -204,40 +206,56 @@ impl Keys<'_> {
         }
     }
 
-    fn commands(&self) -> Vec<(&'static str, String)> {
-        let path = crate::link::key_path(self.key, false);
-        // A key must not be taken for an option.
-        let key = format!(
-            "{}{}",
-            if self.name.starts_with('-') { "-- " } else { "" },
-            shell_word(&self.name)
-        );
-        match &self.pane {
-            Pane::Folder(_) | Pane::Found(_) => vec![
-                ("API", format!("curl 'localhost:8500/v1/kv/{path}?keys'")),
-                ("Command", format!("tribune kv get -keys {key}").trim_end().to_owned()),
-            ],
-            Pane::Value(_) | Pane::Absent => vec![
-                ("API", format!("curl 'localhost:8500/v1/kv/{path}?raw'")),
-                ("Command", format!("tribune kv get {key}")),
-            ],
-            Pane::History => {
-                vec![("API", format!("curl 'localhost:8500/v1/history/versions/{path}?recurse'"))]
+    /// No command repeats a search.
+    fn commands(&self) -> Vec<ShellCommand> {
+        let (frame, path) = (&self.frame, key_path(self.key, false));
+        let (request, command) = match &self.pane {
+            Pane::Found(_) => return Vec::new(),
+            Pane::Folder(_) => (
+                frame.curl(&format!("/v1/kv/{path}?keys&separator=/")),
+                self.cli("kv get -keys", &[]),
+            ),
+            Pane::Value(_) | Pane::Absent => {
+                (frame.curl(&format!("/v1/kv/{path}?raw")), self.cli("kv get", &[]))
             }
+            Pane::History => (
+                frame.curl(&format!("/v1/history/versions/{path}?recurse")),
+                self.cli("kv history -recurse", &[]),
+            ),
             Pane::Comparison(Comparison { version: Version { index, .. }, .. }) => {
-                vec![("API", format!("curl 'localhost:8500/v1/history/diff/{path}?from={index}'"))]
+                let request = frame.curl(&format!("/v1/history/kv/{path}?raw&at={index}"));
+                (request, self.cli("kv get", &[("at", &index.to_string())]))
             }
-            Pane::Editor(it) => vec![
-                (
-                    "API",
-                    format!(
-                        "curl -X PUT 'localhost:8500/v1/kv/{path}?cas={}' --data-binary @file",
-                        it.index
-                    ),
-                ),
-                ("Command", format!("tribune kv put -cas -modify-index={} {key} @file", it.index)),
-            ],
+            Pane::Editor(editor) => self.put_commands(editor, &path),
+        };
+        [request].into_iter().chain(command).collect()
+    }
+
+    /// The commands that save a file as the editor saves its text.
+    fn put_commands(
+        &self,
+        editor: &Editor<'_>,
+        path: &str,
+    ) -> (ShellCommand, Option<ShellCommand>) {
+        let (index, number) = (editor.index.to_string(), editor.flags.to_string());
+        let (mut target, mut flags) =
+            (format!("/v1/kv/{path}?cas={index}"), vec![("modify-index", &*index)]);
+        if editor.flags != 0 {
+            target += &format!("&flags={number}");
+            flags.push(("flags", &number));
         }
+        // `kv put` refuses a leading slash.
+        let command = self.cli("kv put -cas", &flags).filter(|_| !self.key.starts_with(b"/"));
+        let command = command.map(|it| ShellCommand { line: html! { (it.line) " @file" }, ..it });
+        (self.frame.curl_with("-X PUT --data-binary @file ", &target), command)
+    }
+
+    /// A command with the key as its argument. `None`: no argument can name the key.
+    fn cli(&self, command: &str, flags: &[(&str, &str)]) -> Option<ShellCommand> {
+        let key = str::from_utf8(self.key).ok().filter(|it| !it.contains('\0'))?;
+        // Commands remove one leading slash.
+        let slash = if key.starts_with('/') { "/" } else { "" };
+        Some(self.frame.cli(command, flags, &[&format!("{slash}{key}")]))
     }
 }
 
@@ -246,14 +264,6 @@ pub(super) fn last_name(key: &[u8]) -> Cow<'_, str> {
     let inner = key.strip_suffix(b"/").unwrap_or(key);
     let start = inner.iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1);
     String::from_utf8_lossy(&key[start..])
-}
-
-/// A word for a shell, in quotes if it needs them.
-pub(super) fn shell_word(text: &str) -> Cow<'_, str> {
-    if text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it)) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', r"'\''")).into()
 }
 
 /// The maximum number of links to parent folders. Their total length grows with the square of their number.

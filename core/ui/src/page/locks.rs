@@ -6,7 +6,7 @@ use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
 use crate::action::{Action, checkbox};
-use crate::component::{copy, live_every, note, period, section, terminal, time};
+use crate::component::{copy, live_every, note, period, section, time};
 use crate::frame::Frame;
 use crate::list::List;
 
@@ -85,6 +85,7 @@ impl Page for Locks<'_> {
                 div.empty {
                     h2 { "No locks" }
                     p { "A lock makes sure that one program at a time does something, also if others fail." }
+                    p { "Try it on a machine of " (self.frame.datacenter) ":" }
                     pre.block tabindex="0" { code { "tribune lock jobs/report ./report.sh" } }
                 }
             } @else {
@@ -92,10 +93,7 @@ impl Page for Locks<'_> {
                 div #locks { (self.locks()) }
                 div.later #all-sessions { (section("sessions", "Sessions", &self.sessions())) }
             }
-            (terminal(&[
-                ("API", "curl localhost:8500/v1/session/list".to_owned()),
-                ("Command", "tribune lock jobs/report ./report.sh".to_owned()),
-            ]))
+            @if !self.list.is_filtered() { (self.frame.terminal(&[self.frame.curl("/v1/session/list")])) }
         }
     }
 }

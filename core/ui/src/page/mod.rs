@@ -34,14 +34,14 @@ pub use consumers::{Consumer, ConsumerList, Consumers};
 pub use datacenters::Datacenters;
 pub use editor::Editor;
 pub use failure::Failure;
-pub use flags::{FlagKind, FlagRow, Flags, FlagsWithSwitches, KillSwitch, Tried};
+pub use flags::{FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, KillSwitch, Tried};
 pub use folder::{Folder, FolderPage, Found, Preview};
 pub use instance::InstanceDetails;
 pub use instances::{InstanceGroup, InstanceState, Instances};
 pub use keys::{Keys, Pane, Size, TreeRow};
 pub use locks::{Lock, Locks, Session};
 pub use node::{CheckRow, Node, NodeService};
-pub use nodes::{Agent, NodeRow, Nodes, Role};
+pub use nodes::{Agent, NodeRow, Nodes, NodesWithHealth, Role};
 pub use question::{Field, Question};
 pub use rollback::{KeyChange, RollbackPage};
 pub use search::{Hit, Search};
@@ -49,3 +49,6 @@ pub use service::{Instance, Service};
 pub use services::{ServiceRow, Services};
 pub use value::{Value, as_text};
 pub use versions::{Comparison, Restore, Version, Versions};
+
+#[allow(deprecated)]
+pub use crate::compat::FlagsWithSwitches;

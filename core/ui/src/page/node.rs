@@ -6,7 +6,7 @@ use tribune_base::time::WallTime;
 use super::nodes::{Agent, Role};
 use crate::Page;
 use crate::action::{Action, menu};
-use crate::component::{copy, heading, live, milliseconds, section, terminal, time};
+use crate::component::{copy, heading, live, milliseconds, section, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, log};
@@ -90,7 +90,6 @@ impl Page for Node<'_> {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Nodes)) { "Nodes" } " /" };
         let title = html! { (self.health.symbol()) (self.name) };
-        let name = segment(self.name);
         html! {
             (heading(&breadcrumbs, &title, &self.actions()))
             (self.frame.result())
@@ -110,9 +109,9 @@ impl Page for Node<'_> {
                     (log("History", &self.history))
                 }
             }
-            (terminal(&[
-                ("API", format!("curl localhost:8500/v1/health/node/{name}")),
-                ("Command", format!("tribune catalog services -node={name}")),
+            (self.frame.terminal(&[
+                self.frame.curl(&format!("/v1/health/node/{}", segment(self.name))),
+                self.frame.cli("catalog services", &[("node", self.name)], &[]),
             ]))
         }
     }

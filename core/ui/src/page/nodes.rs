@@ -6,8 +6,9 @@ use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
 use crate::action::{Action, checkbox};
-use crate::component::{Problem, copy, live, milliseconds, problems, terminal, time};
+use crate::component::{Problem, copy, live, milliseconds, problems, time};
 use crate::frame::Frame;
+use crate::health::Health;
 use crate::link::segment;
 use crate::list::{Counts, List, Order, invalid_filter};
 
@@ -24,6 +25,15 @@ pub struct Nodes<'a> {
     pub counts: Counts,
     /// The nodes on this page.
     pub rows: Vec<NodeRow<'a>>,
+}
+
+/// The list of nodes, each with the health of its own checks. A failing service does not make its node critical.
+#[derive(Clone, Debug)]
+pub struct NodesWithHealth<'a> {
+    /// The page.
+    pub nodes: Nodes<'a>,
+    /// One for each row.
+    pub health: Vec<Health>,
 }
 
 /// A node in the list.
@@ -87,6 +97,26 @@ impl Page for Nodes<'_> {
     }
 
     fn content(&self) -> Markup {
+        self.content_with(&Vec::from_iter(self.rows.iter().map(|it| it.checks.worst())))
+    }
+}
+
+impl Page for NodesWithHealth<'_> {
+    fn frame(&self) -> &Frame<'_> {
+        self.nodes.frame()
+    }
+
+    fn title(&self) -> &str {
+        self.nodes.title()
+    }
+
+    fn content(&self) -> Markup {
+        self.nodes.content_with(&self.health)
+    }
+}
+
+impl Nodes<'_> {
+    fn content_with(&self, health: &[Health]) -> Markup {
         let total = self.list.total(self.counts);
         html! {
             div.top { h1 { "Nodes" } div.end { (live()) } }
@@ -111,23 +141,22 @@ impl Page for Nodes<'_> {
                             th.r { "Changed" }
                         }
                     }
-                    @for row in &self.rows { (self.row(row)) }
+                    @for (row, health) in self.rows.iter().zip(health) { (self.row(row, *health)) }
                 }
                 @let names = Vec::from_iter(self.rows.iter().map(|it| it.name));
                 (self.frame.selection(&[Action::MaintenanceOn, Action::MaintenanceOff, Action::RemoveNode], &names))
                 (self.list.pager(total, "node"))
             }
-            (terminal(&[
-                ("API", "curl localhost:8500/v1/catalog/nodes".to_owned()),
-                ("Command", "tribune members".to_owned()),
-            ]))
+            @if !self.list.is_filtered() {
+                (self.frame.terminal(&[
+                    self.frame.curl("/v1/catalog/nodes"),
+                    self.frame.cli("catalog nodes", &[], &[]),
+                ]))
+            }
         }
     }
-}
 
-impl Nodes<'_> {
-    fn row(&self, row: &NodeRow<'_>) -> Markup {
-        let health = row.checks.worst();
+    fn row(&self, row: &NodeRow<'_>, health: Health) -> Markup {
         html! {
             tbody id={ "n-" (segment(row.name)) } data-state=(health.class()) {
                 tr {

@@ -43,7 +43,7 @@ impl Page for Search<'_> {
                 div.box {
                     i.icon.i-search {}
                     input name="q" value=(self.text) aria-label="Search" autofocus
-                        placeholder="Service, node, key or page" autocomplete="off" spellcheck="false";
+                        placeholder="Service, instance, address, node or key" autocomplete="off" spellcheck="false";
                 }
             }
             @if self.hits.is_empty() { p.empty { "Nothing has this name." } }

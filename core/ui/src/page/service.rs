@@ -5,16 +5,16 @@ use tribune_acl::Resource;
 use tribune_base::time::WallTime;
 
 use super::consumers;
-use super::keys::shell_word;
 use super::node::CheckRow;
 use crate::Page;
 use crate::action::{Action, checkbox, menu};
-use crate::component::{ago, copy, heading, live, shortened, terminal, time};
+use crate::component::{ago, copy, heading, live, shortened, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
 use crate::link::segment;
 use crate::list::{Counts, List};
+use crate::shell::{ShellCommand, dig};
 
 /// One service.
 #[derive(Clone, Debug)]
@@ -89,7 +89,6 @@ impl Page for Service<'_> {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
         let title = html! { (self.counts.worst().symbol()) (self.name) };
-        let name = segment(self.name);
         html! {
             (heading(&breadcrumbs, &title, &self.actions()))
             (self.frame.result())
@@ -113,7 +112,7 @@ impl Page for Service<'_> {
             (self.list.pager(self.counts.total(), "instance"))
             (consumers::in_page(&self.frame))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
-            (terminal(&self.commands(&name)))
+            (self.frame.terminal(&self.commands()))
         }
     }
 }
@@ -138,14 +137,10 @@ impl Service<'_> {
         tribune_base::text::is_dns_label(self.name).then(name)
     }
 
-    /// `name` is that of the service, as it stands in a URL.
-    fn commands(&self, name: &str) -> Vec<(&'static str, String)> {
-        let mut all =
-            vec![("API", format!("curl 'localhost:8500/v1/health/service/{name}?passing'"))];
-        all.extend(self.dns().map(|it| {
-            ("DNS", format!("dig @localhost -p 8600 -q {} SRV +short", shell_word(&it)))
-        }));
-        all.push(("Command", format!("tribune watch -type=service -service={name} cat")));
+    fn commands(&self) -> Vec<ShellCommand> {
+        let mut all = vec![self.frame.curl(&format!("/v1/health/service/{}", segment(self.name)))];
+        all.extend(self.dns().as_deref().map(dig));
+        all.push(self.frame.cli("services show", &[], &[self.name]));
         all
     }
 
@@ -233,7 +228,8 @@ impl Service<'_> {
                     tr.why.w[check.health == Health::Warning] {
                         td {}
                         td colspan=(columns) {
-                            (check.name) @if let Some(at) = check.changed { " · began " (ago(at)) }
+                            (check.name) @if check.health == Health::Starting { " has no result yet" }
+                            @if let Some(at) = check.changed { " · began " (ago(at)) }
                             " " (CheckRow { output: shortened(check.output, shown), ..*check }.output())
                         }
                     }

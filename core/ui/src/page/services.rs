@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use crate::Page;
-use crate::component::{Problem, live, problems, terminal, time};
+use crate::component::{Problem, live, problems, time};
 use crate::frame::Frame;
 use crate::history::{Period, day};
 use crate::link::segment;
@@ -56,11 +56,13 @@ impl Page for Services<'_> {
     fn content(&self) -> Markup {
         html! {
             div.top { h1 { "Services" } div.end { (live()) } }
-            @if self.has_services { (self.table()) } @else { (self.frame.empty(empty())) }
-            (terminal(&[
-                ("API", "curl localhost:8500/v1/health/state/critical".to_owned()),
-                ("Command", "tribune catalog services -tags".to_owned()),
-            ]))
+            @if self.has_services { (self.table()) } @else { (self.frame.empty(empty(self.frame.datacenter))) }
+            @if !self.list.is_filtered() {
+                (self.frame.terminal(&[
+                    self.frame.curl("/v1/catalog/services"),
+                    self.frame.cli("services list", &[], &[]),
+                ]))
+            }
         }
     }
 }
@@ -119,12 +121,12 @@ impl Services<'_> {
     }
 }
 
-fn empty() -> Markup {
+fn empty(datacenter: &str) -> Markup {
     html! {
         div.empty {
             h2 { "Nothing is registered" }
             p {
-                "Tell any agent about a service and how to check it. It appears here within a second."
+                "Tell any agent of " (datacenter) " about a service and how to check it. It appears here within a second."
             }
             pre.block tabindex="0" { code { (EXAMPLE) } }
         }

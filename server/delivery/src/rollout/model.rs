@@ -78,7 +78,12 @@ impl Fleet {
     }
 
     pub(crate) fn spawn(&self, n: usize, copy: Option<usize>) -> Instance {
-        let rollout = Rollout::new(n.to_string(), self.policy, copy.map(|it| version(n, it)));
+        let rollout = Rollout::new(
+            "shop".to_owned(),
+            n.to_string(),
+            self.policy,
+            copy.map(|it| version(n, it)),
+        );
         Instance {
             rollout,
             seen: self.values.len() - 1,

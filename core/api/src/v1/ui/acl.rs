@@ -12,12 +12,12 @@ use tribune_state::acl::{Body, Grants, Kind, Link, Row};
 use tribune_ui::page::{
     AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, Field, Question, Verdict,
 };
-use tribune_ui::{Action, Frame, List, Section, render};
+use tribune_ui::{Action, Frame, List, Section};
 
 pub(super) use self::editor::to_json;
 pub(super) use self::row::link;
 use super::form::Fields;
-use super::frame::{absent, frame};
+use super::frame::{absent, document, frame};
 use super::{Place, list, no_such_page, question};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
@@ -116,9 +116,9 @@ impl AclPage {
         let Address { kind, ref id, is_new } = self.address;
         let frame = frame(place, Section::Access, cx);
         let html = match (&self.view, row::find(kind, id, cx)) {
-            _ if !frame.has_acl => render(&AclOff { frame }),
-            (View::List(list), _) => render(&objects(frame, kind, list, cx)),
-            (View::Object(test), Some(row)) => render(&object(frame, row, test.as_ref(), cx)),
+            _ if !frame.has_acl => document(&AclOff { frame }, cx),
+            (View::List(list), _) => document(&objects(frame, kind, list, cx), cx),
+            (View::Object(test), Some(row)) => document(&object(frame, row, test.as_ref(), cx), cx),
             (View::Edit, row) if is_new || row.is_some() => {
                 self.editor(frame, &row.map(|it| editor::form(it, cx)).unwrap_or_default(), cx)
             }
@@ -128,11 +128,11 @@ impl AclPage {
                 let rows =
                     rows.map(|it| (row::with_users(it, cx), Field::hidden("object", row::id(it))));
                 let (objects, fields) = rows.unzip();
-                render(&Question { frame, action: Action::DeleteAcl, objects, fields })
+                document(&Question { frame, action: Action::DeleteAcl, objects, fields }, cx)
             }
             (View::Object(_) | View::Edit, _) => {
                 let title = format!("There is no {} {id}", kind.name());
-                return absent(frame, title, Vec::new(), id, [].into_iter(), |links, it| {
+                return absent(frame, cx, title, Vec::new(), id, [].into_iter(), |links, it| {
                     links.acl(kind, it)
                 });
             }
@@ -150,7 +150,7 @@ impl AclPage {
         };
         let form = Fields::parse(form);
         let fields = editor::fields(kind, is_new, &form, cx);
-        render(&AclEditor { frame, kind, title, fields, error: form.get("error"), back })
+        document(&AclEditor { frame, kind, title, fields, error: form.get("error"), back }, cx)
     }
 }
 

@@ -7,7 +7,7 @@ use tribune_state::history::{HealthChange, Leadership};
 use tribune_ui::page::{Agents, Cluster, Field, Finding, Leader, Replication, Server};
 use tribune_ui::{Action, Section};
 
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::history::event;
 use super::{LeaderView, Place, question};
 use crate::evaluate::QueryContext;
@@ -40,24 +40,29 @@ pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> 
         text: &it.problem,
         advice: &it.advice,
     });
-    tribune_ui::render(&Cluster {
-        frame: frame(place, Section::Cluster, cx),
-        is_healthy: health.healthy,
-        voters: health.servers.iter().filter(|it| it.server.voter).count(),
-        tolerance: health.failure_tolerance,
-        servers,
-        problems: problems.collect(),
-        log: view.log,
-        agents: Agents {
-            alive: pool.servers + pool.clients,
-            failed: pool.failed,
-            left: pool.left,
-            is_encrypted: view.is_encrypted,
+    document(
+        &Cluster {
+            frame: frame(place, Section::Cluster, cx),
+            is_healthy: health.healthy,
+            voters: health.servers.iter().filter(|it| it.server.voter).count(),
+            tolerance: health.failure_tolerance,
+            servers,
+            problems: problems.collect(),
+            log: view.log,
+            agents: Agents {
+                alive: pool.servers + pool.clients,
+                failed: pool.failed,
+                left: pool.left,
+                is_encrypted: view.is_encrypted,
+            },
+            leaders: shown
+                .map(|(n, it)| leader(it, leaders.get(n + 1).copied(), &members))
+                .collect(),
+            members: members.iter().take(HISTORY_MAX).map(|it| event(it)).collect(),
+            replication: prefixes.collect(),
         },
-        leaders: shown.map(|(n, it)| leader(it, leaders.get(n + 1).copied(), &members)).collect(),
-        members: members.iter().take(HISTORY_MAX).map(|it| event(it)).collect(),
-        replication: prefixes.collect(),
-    })
+        cx,
+    )
 }
 
 fn leader<'a>(

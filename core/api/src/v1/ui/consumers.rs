@@ -3,7 +3,7 @@
 use tribune_ui::Section;
 use tribune_ui::page::{Consumer, ConsumerList, Consumers as Page};
 
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::{Path, Place, html};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
@@ -55,7 +55,7 @@ impl ConsumersPage {
             is_incomplete: it.is_incomplete(),
         });
         let page = Page { frame: frame(self.place, self.section, cx), name: &self.name, list };
-        html(200, tribune_ui::render(&page))
+        html(200, document(&page, cx))
     }
 }
 

@@ -4,7 +4,7 @@ use tribune_ui::page::Datacenters;
 use tribune_ui::{Datacenter, Section, WanServer};
 
 use super::Place;
-use super::frame::frame;
+use super::frame::{document, frame};
 use crate::evaluate::QueryContext;
 
 /// `unreachable`: the page replaces one of this datacenter.
@@ -19,7 +19,7 @@ pub(super) fn render(
         Some(name) if frame.datacenters.iter().any(|it| it.name == name) => 503,
         Some(_) => 404,
     };
-    (status, tribune_ui::render(&Datacenters { frame, unreachable }))
+    (status, document(&Datacenters { frame, unreachable }, cx))
 }
 
 /// A datacenter, and the round-trip time from this server to the nearest server there.

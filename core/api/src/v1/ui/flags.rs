@@ -8,11 +8,13 @@ use tribune_base::json::base64;
 use tribune_base::time::WallTime;
 use tribune_state::Topic;
 use tribune_state::kv::{self, Entry};
-use tribune_ui::page::{Field, FlagKind, FlagRow, Flags, FlagsWithSwitches, KillSwitch, Tried};
+use tribune_ui::page::{
+    Field, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, KillSwitch, Tried,
+};
 use tribune_ui::{Action, List, Section};
 
 use super::form::{Fields, no_such_form};
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::keys::is_folder;
 use super::{Path, Place, list, no_such_page, question};
 use crate::ask::Ask;
@@ -66,7 +68,7 @@ impl FlagsPage {
         let valid =
             context.as_ref().and_then(|(context, now)| Some((context.as_ref().ok()?, *now)));
         let entries = flags.iter().take(ROWS_MAX).filter_map(|it| cx.snapshot.kv_get(it).1);
-        let (rows, switches) = entries.map(|it| self.row(it, valid)).unzip();
+        let (rows, details) = entries.map(|it| self.row(it, valid)).unzip();
         let flags = Flags {
             frame: frame(place, Section::Flags, cx),
             set: &self.folder[FOLDER.len()..],
@@ -77,7 +79,7 @@ impl FlagsPage {
             sets: sets.iter().take(ROWS_MAX).map(|it| &it[FOLDER.len()..]).collect(),
             rows,
         };
-        tribune_ui::render(&FlagsWithSwitches { flags, switches })
+        document(&FlagsWithDetails { flags, details }, cx)
     }
 
     fn form(&self) -> question::Content {
@@ -95,7 +97,7 @@ impl FlagsPage {
         &self,
         entry: &'a Entry,
         trial: Option<(&Value, WallTime)>,
-    ) -> (FlagRow<'a>, Option<KillSwitch>) {
+    ) -> (FlagRow<'a>, FlagDetails) {
         let name = String::from_utf8_lossy(&entry.key()[self.folder.len()..]).into_owned();
         let document = text::document(entry.value());
         let flag = document.as_ref().map_err(Clone::clone).and_then(Flag::of);
@@ -116,6 +118,9 @@ impl FlagsPage {
             },
             Err(failure) => FlagKind::Broken(failure.details),
         };
+        let description = document.as_ref().ok().and_then(|it| it["description"].as_str());
+        let details =
+            FlagDetails { switch, description: description.unwrap_or_default().to_owned() };
         let row = FlagRow {
             key: entry.key(),
             stored: kind.is_on().map(|_| (base64(entry.value()), entry.flags(), entry.modify())),
@@ -127,7 +132,7 @@ impl FlagsPage {
             kind,
             tried,
         };
-        (row, switch)
+        (row, details)
     }
 }
 

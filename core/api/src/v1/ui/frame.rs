@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use tribune_state::{Check, Reader, Status, aggregate, catalog};
 use tribune_ui::page::{Absent, Agent, Role};
-use tribune_ui::{Counts, Event, Frame, Health, Links, Problem, Section};
+use tribune_ui::{Counts, Event, Frame, Health, Links, Page, Problem, Section};
 
-use super::Place;
 use super::datacenters::datacenter;
+use super::{Place, rollouts};
 use crate::evaluate::QueryContext;
 use crate::sort;
 
@@ -20,7 +20,7 @@ pub(super) struct Unhealthy<'a> {
     services: BTreeMap<catalog::Name, BTreeMap<(&'a str, &'a str), Health>>,
     /// The failing checks of the instances and their nodes, by the name of the service in lower case.
     checks: BTreeMap<catalog::Name, Vec<&'a Check>>,
-    /// The worst health of the checks on each node, without those that pass.
+    /// The worst health of each node's own checks, without those that pass.
     pub(super) nodes: BTreeMap<&'a str, Health>,
 }
 
@@ -32,12 +32,12 @@ impl<'a> Unhealthy<'a> {
         for status in [Status::Warning, Status::Critical] {
             for check in snapshot.checks_in_state(Some(status)).1 {
                 let health = check_health(check);
-                let worst = it.nodes.entry(&check.node).or_insert(health);
-                *worst = health.max(*worst);
                 if !check.is_of_node() {
                     it.add(&check.service_name, check, &check.service_id, health);
                     continue;
                 }
+                let worst = it.nodes.entry(&check.node).or_insert(health);
+                *worst = health.max(*worst);
                 let services = snapshot.node_services(&check.node).1;
                 for service in services.into_iter().flat_map(|it| it.services) {
                     it.add(&service.name, check, &service.id, health);
@@ -106,10 +106,16 @@ pub(super) fn frame<'a>(place: Place, section: Section, cx: &QueryContext<'a>) -
     }
 }
 
+/// Renders a page, below the notes about halted rollouts.
+pub(super) fn document(page: &impl Page, cx: &QueryContext<'_>) -> String {
+    tribune_ui::render_with_rollouts(page, &rollouts::halted(cx))
+}
+
 /// The page about an object that does not exist. `names` are those of the objects that do.
 #[allow(single_use_lifetimes, reason = "an iterator's item needs a name")]
 pub(super) fn absent<'a>(
     frame: Frame<'_>,
+    cx: &QueryContext<'_>,
     title: String,
     history: Vec<Event<'_>>,
     wanted: &str,
@@ -121,7 +127,7 @@ pub(super) fn absent<'a>(
     let similar =
         names.filter(|it| !start.is_empty() && it.to_lowercase().contains(&start)).take(9);
     let similar = similar.map(|it| (it, link(&frame.links, it))).collect();
-    (404, tribune_ui::render(&Absent { frame, title, similar, history }))
+    (404, document(&Absent { frame, title, similar, history }, cx))
 }
 
 /// The agent on a node.
@@ -160,7 +166,15 @@ pub(super) const fn health(status: Status) -> Health {
 }
 
 pub(super) fn check_health(check: &Check) -> Health {
-    health(aggregate([check]))
+    if check.is_starting() { Health::Starting } else { health(aggregate([check])) }
+}
+
+/// The health of an instance with these checks. Maintenance explains all other failures.
+pub(super) fn instance_health(checks: &[&Check]) -> Health {
+    if aggregate(checks.iter().copied()) == Status::Maintenance {
+        return Health::Maintenance;
+    }
+    checks.iter().copied().map(check_health).max().unwrap_or(Health::Passing)
 }
 
 /// The failing checks, joined if their output is the same. Each check comes with the name of its node or

@@ -69,7 +69,9 @@ pub(super) fn event(change: &HealthChange) -> Event<'_> {
     };
     Event {
         at: change.at,
-        health: change.new.map(|it| of_check(&change.check, it)),
+        health: change.new.map(|it| {
+            if is_creation(change) { Health::Starting } else { of_check(&change.check, it) }
+        }),
         place: if change.service_id.is_empty() { &change.node } else { &change.service_id },
         check,
         output,
@@ -101,14 +103,24 @@ fn periods<'a>(
 ) -> Vec<Period> {
     let mut changes = changes.to_vec();
     sort::by_key(&mut changes, |it| it.at);
-    // The health of each check before its first change.
-    let mut checks: BTreeMap<(&str, &str), Health> = BTreeMap::new();
+    let failing: BTreeMap<_, _> =
+        failing.map(|it| ((&*it.node, &*it.id), check_health(it))).collect();
+    // The health of each check before its first change, and that after each change.
+    let (mut checks, mut after) = (failing.clone(), Vec::new());
+    let mut later = failing;
     for change in changes.iter().rev() {
-        let old = change.old.map_or(Health::Passing, |it| of_check(&change.check, it));
-        checks.insert((&change.node, &change.check), old);
-    }
-    for check in failing {
-        checks.entry((&check.node, &check.id)).or_insert_with(|| check_health(check));
+        let key = (&*change.node, &*change.check);
+        let health =
+            |it: Option<Status>| it.map_or(Health::Passing, |it| of_check(&change.check, it));
+        // A check that has never passed has failed.
+        let has_started = later.remove(&key).is_some_and(|it| it != Health::Critical);
+        later.extend(change.new.map(|_| (key, health(change.new))));
+        after.push(if is_creation(change) && has_started {
+            Health::Starting
+        } else {
+            health(change.new)
+        });
+        checks.insert(key, health(change.old));
     }
     let worst =
         |checks: &BTreeMap<_, Health>| checks.values().copied().max().unwrap_or(Health::Passing);
@@ -124,12 +136,17 @@ fn periods<'a>(
         }
     };
     enter(worst(&checks), Default::default());
-    for change in changes {
-        let new = change.new.map_or(Health::Passing, |it| of_check(&change.check, it));
-        checks.insert((&change.node, &change.check), new);
+    for (change, health) in changes.into_iter().zip(after.into_iter().rev()) {
+        checks.insert((&change.node, &change.check), health);
         enter(worst(&checks), change.at);
     }
     periods
+}
+
+/// Whether the change adds a check that has no result yet.
+fn is_creation(change: &HealthChange) -> bool {
+    let is_critical = change.new.is_some_and(|it| of_check(&change.check, it) == Health::Critical);
+    change.old.is_none() && is_critical && change.output.is_empty()
 }
 
 fn of_check(id: &str, status: Status) -> Health {
@@ -172,4 +189,43 @@ fn a_period_lasts_while_one_check_fails() {
             (40, None, Health::Warning)
         ]
     );
+}
+
+#[test]
+fn a_check_is_starting_until_it_passes_unless_it_never_does() {
+    let change = |at, old, new| HealthChange {
+        at: WallTime(at),
+        node: "n1".into(),
+        check: "a".into(),
+        name: String::new(),
+        service_id: String::new(),
+        service: String::new(),
+        old,
+        new,
+        output: String::new(),
+    };
+    let (pass, fail) = (Some(Status::Passing), Some(Status::Critical));
+    let created = change(10, None, fail);
+    let check = |output: &str| Check {
+        node: "n1".into(),
+        id: "a".into(),
+        kind: "http".into(),
+        status: Status::Critical,
+        output: output.into(),
+        ..Check::default()
+    };
+    let cases = [
+        (Some(change(20, fail, pass)), None, Health::Starting),
+        (Some(change(20, fail, None)), None, Health::Critical),
+        (None, Some(check("")), Health::Starting),
+        (None, Some(check("refused")), Health::Critical),
+    ];
+    for (next, failing, want) in cases {
+        let found = periods(&Vec::from_iter([&created].into_iter().chain(&next)), failing.iter());
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|it| it.health)),
+            [want],
+            "{next:?} {failing:?}"
+        );
+    }
 }

@@ -10,7 +10,7 @@ use tribune_state::{Check, HealthInstance};
 use tribune_ui::Section;
 use tribune_ui::page::InstanceDetails;
 
-use super::frame::{absent, frame};
+use super::frame::{absent, document, frame};
 use super::history::{check_row, events};
 use super::{Path, Place, service};
 use crate::evaluate::QueryContext;
@@ -49,7 +49,7 @@ impl InstancePage {
             let title = format!("{} has no instance {} on {}", self.service, self.id, self.node);
             let names = instances.first().map(|it| &*it.service.name).into_iter();
             let history = events(&history, &[], cx);
-            return absent(frame, title, history, &self.service, names, |links, it| {
+            return absent(frame, cx, title, history, &self.service, names, |links, it| {
                 links.service(it)
             });
         };
@@ -79,7 +79,7 @@ impl InstancePage {
             checks,
             history: events(&history, &[service], cx),
         };
-        (200, tribune_ui::render(&page))
+        (200, document(&page, cx))
     }
 }
 

@@ -12,25 +12,27 @@ use crate::evaluate::QueryContext;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Report {
+pub(super) struct Report {
     index: u64,
-    version: String,
-    state: String,
+    /// The digest of the keys that the instance has last applied.
+    pub(super) version: String,
+    pub(super) state: String,
     #[serde(default)]
-    error: String,
-    seen: String,
-    reads: Vec<Read>,
+    pub(super) error: String,
+    /// The digest of the keys that `state` is about.
+    pub(super) seen: String,
+    pub(super) reads: Vec<Read>,
 }
 
 #[derive(Deserialize, Eq, Ord, PartialEq, PartialOrd)]
-enum Read {
+pub(super) enum Read {
     Key(String),
     Prefix(String),
 }
 
 /// The bytes of reports and of the names of keys that one page reads, with [`KEY_WORK`] for each key.
-const WORK_MAX: usize = 4 << 20;
-const KEY_WORK: usize = 64;
+pub(super) const WORK_MAX: usize = 4 << 20;
+pub(super) const KEY_WORK: usize = 64;
 
 pub(super) fn of(folder: &[u8], cx: &QueryContext<'_>) -> Instances {
     let (mut all, mut versions, mut work) = (Instances::default(), BTreeMap::new(), 0);
@@ -73,7 +75,7 @@ pub(super) fn of(folder: &[u8], cx: &QueryContext<'_>) -> Instances {
 }
 
 /// The application, the id of the instance, and its report.
-fn parse(entry: &Entry) -> Option<(&str, &str, Report)> {
+pub(super) fn parse(entry: &Entry) -> Option<(&str, &str, Report)> {
     let key = str::from_utf8(entry.key()).ok()?;
     let application = key.split('/').nth(1)?;
     Some((
@@ -84,6 +86,15 @@ fn parse(entry: &Entry) -> Option<(&str, &str, Report)> {
 }
 
 impl Read {
+    /// A folder whose page lists the instances with this read.
+    pub(super) fn folder(&self) -> String {
+        match self {
+            Self::Prefix(prefix) if prefix.is_empty() || prefix.ends_with('/') => prefix.clone(),
+            Self::Prefix(prefix) => format!("{prefix}/"),
+            Self::Key(key) => key.rfind('/').map(|end| key[..=end].to_owned()).unwrap_or_default(),
+        }
+    }
+
     fn overlaps(&self, folder: &str) -> bool {
         match self {
             Self::Key(key) => key.starts_with(folder),
@@ -93,7 +104,11 @@ impl Read {
 }
 
 /// `None`: the user may not read all these keys, or they exceed the limit.
-fn current_version(reads: &[Read], work: &mut usize, cx: &QueryContext<'_>) -> Option<String> {
+pub(super) fn current_version(
+    reads: &[Read],
+    work: &mut usize,
+    cx: &QueryContext<'_>,
+) -> Option<String> {
     let (mut keys, permissions) = (Vec::new(), cx.snapshot.permissions());
     for read in reads {
         match read {

@@ -9,7 +9,7 @@ use tribune_state::{Topic, kv};
 use tribune_ui::page::{Editor, Field, FolderPage, Found, Keys, Pane, Value, as_text};
 use tribune_ui::{Action, List, Section, Syntax};
 
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::versions::{History, undo};
 use super::{Place, folder, instances, list, locks, question};
 use crate::ask::Ask;
@@ -182,18 +182,15 @@ impl KeysPage {
             pane,
         };
         let html = match (&self.view, &page.pane) {
-            (View::Rollback(to), _) => {
-                tribune_ui::render(&history.rollback(page, *to, &self.list, cx)?)
-            }
+            (View::Rollback(to), _) => document(&history.rollback(page, *to, &self.list, cx)?, cx),
             (_, Pane::Folder(it)) => {
                 let previews = it.rows.iter().map(|it| folder::preview(&it.0.key, cx)).collect();
-                tribune_ui::render(&FolderPage {
-                    keys: page,
-                    previews,
-                    instances: instances::of(key, cx),
-                })
+                document(
+                    &FolderPage { keys: page, previews, instances: instances::of(key, cx) },
+                    cx,
+                )
             }
-            _ => tribune_ui::render(&page),
+            _ => document(&page, cx),
         };
         Ok(Answer::new(Content::Html, html.into()).with_status(status))
     }

@@ -8,7 +8,7 @@ use tribune_state::kv::Availability;
 use tribune_ui::page::{self, Lock, Locks};
 use tribune_ui::{List, Section};
 
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::{LeaderView, Place};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -52,15 +52,18 @@ pub(super) fn render(
         Availability::Free | Availability::Held(_) => None,
     };
     let delayed = cx.snapshot.delayed_locks().filter(|it| cx.listable(it).is_some());
-    tribune_ui::render(&Locks {
-        frame: frame(place, Section::Locks, cx),
-        locks: rows.collect(),
-        lock_count: locks.len(),
-        delayed: delayed.take(DELAYED_MAX).map(|it| (it, delay(it))).collect(),
-        list,
-        session_count: sessions.len(),
-        sessions: list.on_page(sessions.iter()).map(|it| row(it, held(it).0)).collect(),
-    })
+    document(
+        &Locks {
+            frame: frame(place, Section::Locks, cx),
+            locks: rows.collect(),
+            lock_count: locks.len(),
+            delayed: delayed.take(DELAYED_MAX).map(|it| (it, delay(it))).collect(),
+            list,
+            session_count: sessions.len(),
+            sessions: list.on_page(sessions.iter()).map(|it| row(it, held(it).0)).collect(),
+        },
+        cx,
+    )
 }
 
 /// The name of a session, or else its id.

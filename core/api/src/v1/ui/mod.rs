@@ -27,6 +27,7 @@ mod locks;
 mod node;
 mod nodes;
 mod question;
+mod rollouts;
 mod search;
 mod service;
 mod services;

@@ -7,7 +7,7 @@ use tribune_ui::page::{Node, NodeService};
 use tribune_ui::{Health, List, Section};
 
 use super::Place;
-use super::frame::{absent, agent, check_health, frame};
+use super::frame::{absent, agent, check_health, document, frame};
 use super::history::{check_row, events};
 use super::locks::holder;
 use crate::evaluate::QueryContext;
@@ -19,7 +19,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
         let names = cx.snapshot.nodes().1.map(|it| it.name.as_str());
         let title = format!("No node has the name {name}");
         let history = events(&cx.snapshot.node_history(name).collect::<Vec<_>>(), &[], cx);
-        return absent(frame, title, history, name, names, |links, it| links.node(it));
+        return absent(frame, cx, title, history, name, names, |links, it| links.node(it));
     };
     let (node, (_, checks)) = (found.node, cx.snapshot.node_checks(name));
     let mut by_service = BTreeMap::<&str, Vec<_>>::new();
@@ -46,7 +46,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
     sort::by_key(&mut changes, |it| (it.at, &it.check, &it.service_id));
     changes.dedup();
 
-    let worst = checks.iter().copied().map(check_health).max();
+    let worst = checks.iter().copied().filter(|it| it.is_of_node()).map(check_health).max();
     let page = Node {
         frame,
         name: &node.name,
@@ -66,7 +66,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect(),
     };
-    (200, tribune_ui::render(&page))
+    (200, document(&page, cx))
 }
 
 /// The first keys that sessions of a node have locked, each after its holder.

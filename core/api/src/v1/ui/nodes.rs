@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 
 use tribune_state::Node;
-use tribune_ui::page::{NodeRow, Nodes};
+use tribune_ui::page::{NodeRow, Nodes, NodesWithHealth};
 use tribune_ui::{Counts, Health, List, Order, Section};
 
 use super::Place;
 use super::condition::Condition;
-use super::frame::{Unhealthy, agent, check_health, frame, problems};
+use super::frame::{Unhealthy, agent, check_health, document, frame, problems};
 use super::history::last_change;
 use crate::evaluate::QueryContext;
 use crate::filter::Rows;
@@ -43,14 +43,11 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
             sort::by_key(&mut found, |it| Reverse(cx.snapshot.node_checks(&it.0.name).1.len()));
         }
     }
-    let shown = list.on_page(found.iter());
-    tribune_ui::render(&Nodes {
-        frame: frame(place, Section::Nodes, cx),
-        list,
-        invalid_filter,
-        counts,
-        rows: shown.map(|(node, _)| row(node, cx)).collect(),
-    })
+    let (rows, health) =
+        list.on_page(found.iter()).map(|(node, health)| (row(node, cx), *health)).unzip();
+    let nodes =
+        Nodes { frame: frame(place, Section::Nodes, cx), list, invalid_filter, counts, rows };
+    document(&NodesWithHealth { nodes, health }, cx)
 }
 
 fn row<'a>(node: &'a Node, cx: &QueryContext<'a>) -> NodeRow<'a> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribune_ui::page::{Field, Question};
 use tribune_ui::{Action, Section};
 
-use super::frame::frame;
+use super::frame::{document, frame};
 use super::{Place, locks, service};
 use crate::ask::Ask;
 use crate::evaluate::QueryContext;
@@ -75,7 +75,7 @@ pub(super) fn render(
     cx: &QueryContext<'_>,
 ) -> String {
     let frame = frame(place, section, cx);
-    tribune_ui::render(&Question { frame, action, objects, fields })
+    document(&Question { frame, action, objects, fields }, cx)
 }
 
 fn instances(name: &str, selected: Option<&BTreeSet<String>>, cx: &QueryContext<'_>) -> Content {

@@ -1,11 +1,13 @@
-//! The search for services, nodes, keys and pages.
+//! The search for services, instances, nodes, keys and pages.
 
 use tribune_state::acl::Kind;
-use tribune_ui::Section;
+use tribune_state::catalog::Instance;
 use tribune_ui::page::{Hit, Search};
+use tribune_ui::{Links, Section};
 
 use super::folder::find;
-use super::frame::frame;
+use super::frame::{document, frame};
+use super::service::with_port;
 use super::{Place, acl};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -21,8 +23,12 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
     let mut hits: Vec<_> = sections.map(|it| hit(it, it.name(), links.section(it))).collect();
     let services = cx.snapshot.service_sizes().map(|it| &**it.0).filter(|it| matches(it));
     hits.extend(best(services, text).map(|it| hit(Section::Services, it, links.service(it))));
-    let nodes = cx.snapshot.nodes().1.map(|it| it.name.as_str()).filter(|it| matches(it));
+    let nodes = cx.snapshot.nodes().1.filter(|it| matches(&it.name) || matches(&it.address));
+    let nodes = nodes.map(|it| it.name.as_str());
     hits.extend(best(nodes, text).map(|it| hit(Section::Nodes, it, links.node(it))));
+    if !text.is_empty() {
+        hits.extend(instances(&matches, links, cx));
+    }
     let datacenters = frame.datacenters.iter().map(|it| it.name).filter(|it| matches(it));
     hits.extend(
         best(datacenters, text).map(|it| hit(Section::Datacenters, it, links.datacenter(it))),
@@ -41,7 +47,31 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
         let keys = keys.iter().map(|it| &it.key);
         hits.extend(keys.map(|it| hit(Section::Keys, &String::from_utf8_lossy(it), links.key(it))));
     }
-    tribune_ui::render(&Search { frame, text, hits })
+    document(&Search { frame, text, hits }, cx)
+}
+
+/// The first instances whose id or address matches. One whose service is a hit itself needs no second one.
+fn instances(matches: &dyn Fn(&str) -> bool, links: &Links, cx: &QueryContext<'_>) -> Vec<Hit> {
+    let mut hits = Vec::new();
+    for name in cx.snapshot.service_sizes().map(|it| &**it.0).filter(|it| !matches(it)) {
+        for Instance { node, service } in cx.snapshot.service(name).1 {
+            let host = if service.address.is_empty() { &node.address } else { &service.address };
+            let address = with_port(host, service.port);
+            if !matches(&service.id) && !matches(&address) {
+                continue;
+            }
+            let link = links.instance(&service.name, &node.name, &service.id);
+            hits.push(Hit {
+                section: Section::Services,
+                name: format!("{} at {address}", service.id),
+                link,
+            });
+            if hits.len() == HITS_MAX {
+                return hits;
+            }
+        }
+    }
+    hits
 }
 
 /// The best names. Those that start with `text` come first.

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_state::history::HealthChange;
-use tribune_state::{HealthInstance, Status, aggregate};
+use tribune_state::{HealthInstance, Status};
 use tribune_ui::page::{Instance, Service};
 use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
-use super::frame::{absent, frame, health};
+use super::frame::{absent, document, frame, instance_health};
 use super::history::{check_row, day, events};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -27,10 +27,10 @@ pub(super) fn render(
         let names = cx.snapshot.service_sizes().map(|it| &**it.0);
         let title = format!("No service has the name {name}");
         let history = events(&changes(name, BTreeSet::new(), cx), &[], cx);
-        return absent(frame, title, history, name, names, |links, it| links.service(it));
+        return absent(frame, cx, title, history, name, names, |links, it| links.service(it));
     };
     let mut counts = Counts::default();
-    let status = |it: &HealthInstance<'_>| health(aggregate(it.checks.iter().copied()));
+    let status = |it: &HealthInstance<'_>| instance_health(&it.checks);
     instances.iter().for_each(|it| counts.add(status(it), 1));
     let history = changes(name, instances.iter().map(|it| &*it.node.name).collect(), cx);
     let versions = versions(&instances, status);
@@ -74,7 +74,7 @@ pub(super) fn render(
         queries: queries.map(|it| it.name.as_str()).filter(|it| !it.is_empty()).collect(),
         config: has_config.then_some(folder),
     };
-    (200, tribune_ui::render(&page))
+    (200, document(&page, cx))
 }
 
 /// What identifies an instance in a form.
@@ -129,7 +129,7 @@ pub(super) fn instance<'a>(
         object: object(&node.name, &service.id),
         node: &node.name,
         address: with_port(host(it), service.port),
-        health: health(aggregate(it.checks.iter().copied())),
+        health: instance_health(&it.checks),
         checks: it.checks.len(),
         failing: failing().map(|it| check_row(it, cx)).collect(),
         version: version(it),

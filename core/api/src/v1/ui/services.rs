@@ -9,7 +9,7 @@ use tribune_ui::{Counts, List, Order, Section};
 
 use super::Place;
 use super::condition::Condition;
-use super::frame::{Unhealthy, frame, problems};
+use super::frame::{Unhealthy, document, frame, problems};
 use super::history::day;
 use super::service::changes;
 use crate::evaluate::QueryContext;
@@ -47,14 +47,17 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
         Order::Size => sort::by_key(&mut found, |it| Reverse(it.instances.total())),
     }
     let shown = list.on_page(found.iter());
-    tribune_ui::render(&Services {
-        frame: frame(place, Section::Services, cx),
-        list,
-        invalid_filter,
-        has_services,
-        counts,
-        rows: shown.map(|it| row(it, unhealthy.checks(it.name), cx)).collect(),
-    })
+    document(
+        &Services {
+            frame: frame(place, Section::Services, cx),
+            list,
+            invalid_filter,
+            has_services,
+            counts,
+            rows: shown.map(|it| row(it, unhealthy.checks(it.name), cx)).collect(),
+        },
+        cx,
+    )
 }
 
 fn row<'a>(found: &Found<'a>, failing: &[&'a Check], cx: &QueryContext<'a>) -> ServiceRow<'a> {

@@ -8,15 +8,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use tribune_base::secret::Secret;
-use tribune_ui::{Action, Done, Links, form_encoded, key_path, segment};
+use tribune_ui::{Action, Done, HaltedRollout, Links, form_encoded, key_path, segment};
 
 use super::form::{Fields, no_such_form};
 use super::{Path, flags, see_other, service};
 use crate::limits::{self, Exceeded, Limits};
 use crate::plan::Context;
-use crate::sort;
 use crate::wire::error::{Error, UNKNOWN_MEMBER};
 use crate::wire::http::{Method, OwnedRequest, Request, Response};
+use crate::{delivery, sort};
 
 /// The work for a form. Run all tasks, in any order, and then take the [response](Self::response).
 #[derive(Debug)]
@@ -65,6 +65,9 @@ impl Submission {
         let form = Source { request: request.to_owned(&context.node), datacenter, fields };
         if let Err(exceeded) = form.check(&path, &context.limits) {
             return Some(Err(exceeded.into()));
+        }
+        if fields.get("do") == Some(HaltedRollout::RESUME) {
+            return Some(form.resume_rollout(&path).ok_or_else(no_such_form));
         }
         if path.section == "acls" {
             return Some(form.acl(&path));
@@ -214,6 +217,21 @@ impl Source<'_> {
 
     fn end_session(&self, id: &str) -> Task {
         Task::new(id, [self.put(&format!("session/destroy/{}", segment(id)), &[], "")])
+    }
+
+    /// Deletes the records that the user has seen. A later failure stays.
+    fn resume_rollout(&self, path: &Path<'_>) -> Option<Submission> {
+        let mut requests = Vec::new();
+        for object in self.fields.all("object") {
+            let (index, key) = object.split_once('/').filter(|it| delivery::is_reserved(it.1))?;
+            let request =
+                self.put(&format!("kv/{}", key_path(key.as_bytes(), false)), &[("cas", index)], "");
+            requests.push(OwnedRequest { method: Method::Delete, ..request });
+        }
+        let folder =
+            Links::new(path.depth, self.datacenter).key(self.fields.get("folder")?.as_bytes());
+        let next_page = format!("{folder}?done={}", Done::Resumed.word());
+        Some(Submission { tasks: vec![Task::new("Rollout", requests)], next_page, acl: None })
     }
 
     fn raft(&self, method: Method, endpoint: &str) -> Option<Vec<Task>> {

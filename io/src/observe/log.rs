@@ -87,7 +87,7 @@ pub fn report(event: &Event) {
 fn report_format(event: FormatEvent) {
     match event {
         FormatEvent::Raised(format) => {
-            info!(target: TARGET, "the data has format {format} from now on: releases without it cannot read the data directory");
+            info!(target: TARGET, "the data has format {format} from now on, so each server needs a release with that format");
         }
         FormatEvent::CapIgnored(format) => {
             warn!(target: TARGET, "max_format is ignored: the data already has format {format}");
@@ -205,7 +205,7 @@ fn report_agent(event: &agent::Event) {
         Event::SyncFailed { retry_after } => {
             debug!(
                 target: TARGET, ?retry_after,
-                "services were not written to the catalog, because no server answered"
+                "the sync with the catalog waits for a server that knows the leader"
             );
         }
         Event::SyncRefused { what, reason } => {

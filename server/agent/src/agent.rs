@@ -26,6 +26,7 @@ mod settings;
 mod shown;
 mod socket;
 mod statistics;
+mod summary;
 mod systemd;
 mod task;
 mod watches;
@@ -77,6 +78,7 @@ use task::boxed;
 
 /// Runs an agent until a signal or a client stops it. `loader` reads the configuration for a reload.
 pub fn run(config: Config, loader: ConfigLoader) -> ExitCode {
+    summary::print(&config);
     if let Err(error) = log::init(&config.log) {
         error!("{error}");
         return ExitCode::FAILURE;

@@ -95,10 +95,8 @@ impl Edge {
             .await?;
         }
         listen_https(config, live, &api, &stop, &mut http).await?;
-        if let Some(addr) = config.http_listen.iter().find_map(tcp).filter(|_| config.ui.enabled) {
-            let is_any = addr.ip().is_unspecified();
-            let host = if is_any { format!("localhost:{}", addr.port()) } else { addr.to_string() };
-            info!("The web interface is at http://{host}{}", config.ui.content_path);
+        if let Some(url) = ui_url(config) {
+            info!("The web interface is at {url}");
         }
         Ok(Self { http, _dns: dns })
     }
@@ -107,6 +105,15 @@ impl Edge {
     pub(super) async fn drained(&mut self) {
         while self.http.join_next().await.is_some() {}
     }
+}
+
+/// Where a browser on this machine finds the web interface.
+pub(super) fn ui_url(config: &Config) -> Option<String> {
+    let http = config.http_listen.iter().find_map(tcp).map(|it| ("http", it));
+    let (scheme, addr) = http.or_else(|| Some(("https", *config.https_listen.first()?)))?;
+    let is_any = addr.ip().is_unspecified();
+    let host = if is_any { format!("localhost:{}", addr.port()) } else { addr.to_string() };
+    config.ui.enabled.then(|| format!("{scheme}://{host}{}", config.ui.content_path))
 }
 
 /// Opens the audit log, and returns it with the restrictions and limits for clients.

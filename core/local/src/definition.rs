@@ -290,7 +290,7 @@ pub fn validate_meta(
         let reason = if key.is_empty() {
             "Key cannot be blank".to_owned()
         } else if !key.chars().all(plain) {
-            "Key contains invalid characters".to_owned()
+            "Key contains invalid characters (allowed: ASCII letters, digits, - and _)".to_owned()
         } else if META_KEY_LEN_MAX < key.len() {
             format!("Key is too long (limit: {META_KEY_LEN_MAX} characters)")
         } else if reserved == ReservedKeys::Refused && key.starts_with("consul-") {

@@ -99,17 +99,26 @@ impl Variables {
         Rendering { result, used }
     }
 
-    /// Names the prefixes without keys, which may be misspelt.
+    /// Names the prefixes without keys, which may be misspelt, and the keys whose names `-sanitize` destroys.
     pub(crate) fn warnings(&self, data: &Data) -> Vec<String> {
-        let empty = self
-            .prefixes
-            .iter()
-            .filter(|it| data.answer(&it.source).is_some_and(|it| items(&it.value).is_empty()));
-        empty
-            .map(|it| {
-                format!("there are no keys under {:?}", it.source.what.path().unwrap_or_default())
-            })
-            .collect()
+        let mut warnings = Vec::new();
+        for Prefix { source, .. } in &self.prefixes {
+            let Some(pairs) = data.answer(source).map(|it| items(&it.value)) else { continue };
+            if pairs.is_empty() {
+                warnings.push(format!(
+                    "there are no keys under {:?}",
+                    source.what.path().unwrap_or_default()
+                ));
+            }
+            let mut keys = pairs.iter().map(|it| text(it, "Key"));
+            if let Some(key) = keys.find(|it| self.sanitizes && !it.is_ascii()) {
+                warnings.push(format!(
+                    "-sanitize keeps only ASCII letters and digits, so {key:?} becomes {}. Rename such keys",
+                    self.name(key)
+                ));
+            }
+        }
+        warnings
     }
 
     fn all(&self, data: &Data) -> Result<Environment, String> {

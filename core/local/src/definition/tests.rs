@@ -122,7 +122,7 @@ fn an_invalid_definition_gives_the_error_of_the_original() {
         (
             r#"{"Name":"x","Meta":{"a b":"a"}}"#,
             "Invalid Service Meta: Couldn't load metadata pair ('a b', 'a'): Key contains invalid \
-             characters",
+             characters (allowed: ASCII letters, digits, - and _)",
         ),
         (
             r#"{"Name":"x","Meta":{"consul-x":"a"}}"#,

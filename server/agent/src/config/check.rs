@@ -387,7 +387,7 @@ fn meta_problem(key: &str, value: &str) -> Option<String> {
     if key.is_empty() {
         Some("Key cannot be blank".to_owned())
     } else if !key.chars().all(good) {
-        Some("Key contains invalid characters".to_owned())
+        Some("Key contains invalid characters (allowed: ASCII letters, digits, - and _)".to_owned())
     } else if META_KEY_LEN_MAX < key.len() {
         Some(format!("Key is too long (limit: {META_KEY_LEN_MAX} characters)"))
     } else if key.starts_with("consul-") {

@@ -104,7 +104,8 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     let (rest, near) = rest.split_once('~').unwrap_or((rest, ""));
     let name = rest.split(['@', '?']).next().unwrap_or_default();
     let (tag, service) = name.rsplit_once('.').unwrap_or(("", name));
-    if !is_usual(service, "-_")
+    // Letters outside ASCII are no part of the query's syntax.
+    if !is_usual(&service.replace(char::is_alphanumeric, "a"), "-_")
         || tag != tag.trim()
         || tag.is_empty() && name != service
         || !is_node(near)

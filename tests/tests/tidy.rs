@@ -129,7 +129,6 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &[
             "bytes",
             "clap",
-            "comfy-table",
             "http-body-util",
             "hyper",
             "hyper-util",
@@ -139,6 +138,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "serde_json",
             "thiserror",
             "tokio",
+            "unicode-width",
         ],
     ),
     (

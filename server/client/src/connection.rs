@@ -30,6 +30,9 @@ impl Connection {
             let response = sender.send_request(request).await.map_err(|it| it.to_string())?;
             api.state.on_response(response.headers());
             let reply = Reply::read(response).await?;
+            if 400 <= reply.status {
+                api.on_reply(&target, &reply);
+            }
             self.idle = Some(sender);
             Ok(reply)
         };

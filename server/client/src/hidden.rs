@@ -89,7 +89,7 @@ impl ApiClient {
         hidden: Hidden,
         listed: Listed<'_>,
     ) -> Result<Option<&'static str>, RequestError> {
-        Ok(match (hidden, listed) {
+        let reason = match (hidden, listed) {
             (Hidden::No, _) => None,
             (Hidden::Perhaps, _) => self.is_forbidden(listed).await?.then_some("it needs a token"),
             (Hidden::Yes, Listed::Keys(_) | Listed::Nodes) => {
@@ -98,7 +98,8 @@ impl ApiClient {
             (Hidden::Yes, Listed::Service(_) | Listed::Services) => Some(
                 "the access rules of the token hide all of it. Instances also need node:read on their nodes",
             ),
-        })
+        };
+        Ok(reason.inspect(|it| self.on_hidden(it)))
     }
 
     /// Finds out by requests whose refusal shows. A catalog always has the servers, as nodes and as a service.

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use hyper::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tribune_base::json;
 
 use super::{ApiClient, Reply, RequestError};
 
 /// A key in a response of the HTTP API.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Pair {
     pub key: String,

@@ -182,7 +182,9 @@ impl ApiClient {
     ) -> Result<Reply, RequestError> {
         let target = self.target(path, query);
         let reply = async { Reply::read(self.send(method, &target, body).await?).await };
-        reply.await.map_err(|reason| self.failed(method, &target, reason))
+        let reply = reply.await.map_err(|reason| self.failed(method, &target, reason))?;
+        self.on_reply(&target, &reply);
+        Ok(reply)
     }
 
     /// Sends a GET request and passes each piece of the body to `out`, until the body ends or `out` fails.
@@ -229,6 +231,7 @@ impl ApiClient {
         let body = String::from_utf8_lossy(&body.collect(1 << 20).await.map_err(failed)?)
             .trim_end()
             .to_owned();
+        self.on_refusal(&body);
         Err(RequestError::Status { status: status.as_u16(), body })
     }
 
@@ -238,6 +241,7 @@ impl ApiClient {
     }
 
     fn failed(&self, method: &Method, target: &str, reason: String) -> RequestError {
+        self.on_transport_error(method, &reason);
         let (first, rest) = method.as_str().split_at(1);
         let verb = format!("{first}{}", rest.to_lowercase());
         let scheme = if matches!(self.endpoint, Endpoint::Tls(_)) { "https" } else { "http" };

@@ -11,9 +11,10 @@ use tribune_io::tls::{Connector, FilesError};
 
 use crate::ApiClient;
 use crate::command::client::TargetError;
+use crate::command::hint::Hints;
 use crate::reload::Reloaded;
 
-/// The credentials from files, and the pause that the agent has asked for. Clones share them.
+/// The credentials from files, the pause that the agent has asked for, and the hints. Clones share them.
 #[derive(Clone, Default)]
 pub struct ClientState(Arc<Mutex<Inner>>);
 
@@ -23,11 +24,20 @@ struct Inner {
     token: Option<(Secret, TokenFile)>,
     connector: Option<Reloaded<Connector, FilesError>>,
     retry_at: Option<Instant>,
+    hints: Hints,
 }
 
 pub(crate) type TokenFile = Reloaded<Secret, TargetError>;
 
 impl ClientState {
+    pub(crate) fn new(hints: Hints) -> Self {
+        Self(Arc::new(Mutex::new(Inner { hints, ..Inner::default() })))
+    }
+
+    pub(crate) fn hints(&self) -> Hints {
+        self.lock().hints.clone()
+    }
+
     /// Follows a file. Returns its first token.
     pub(crate) fn follow_token(&self, mut file: TokenFile) -> Secret {
         self.lock().token.insert((file.get(), file)).0.clone()

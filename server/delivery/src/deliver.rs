@@ -206,7 +206,10 @@ impl Delivery {
             self.copy = None;
         }
         let now = Instant::now();
-        self.progress.take_overdue(now).iter().for_each(|it| Level::Warn.log(it));
+        for overdue in self.progress.take_overdue(now) {
+            Level::Warn.log(overdue);
+            self.log_hint(None);
+        }
         self.held_at = (!self.admit(&data, now, links)).then_some(now);
         if self.held_at.is_none() {
             links.unless_stopped(self.announce(now, links)).await;
@@ -229,11 +232,19 @@ impl Delivery {
         self.rendered.iter().flat_map(|it| it.used.keys())
     }
 
+    /// The process keeps trying, so the hint for an error cannot wait for its end.
+    fn log_hint(&self, error: Option<&str>) {
+        if let Some(hint) = self.api.hints().take_for_failure(error) {
+            Level::Warn.log(format!("Hint: {hint}"));
+        }
+    }
+
     fn log_outages(&mut self, live: &Data) {
         for (place, part) in &live.0 {
             match &part.outage {
                 Some(outage) if self.outages.insert(place.clone()) => {
                     Level::Warn.log(format!("no answer, trying again: {}", outage.error));
+                    self.log_hint(Some(&outage.error));
                 }
                 None if self.outages.remove(place) => Level::Warn.log("the agent answers again"),
                 _ => {}
@@ -331,6 +342,7 @@ impl Delivery {
         if self.settings.mode != Mode::Once {
             Level::Error.log(error);
         }
+        self.log_hint(Some(error));
     }
 
     async fn install(&mut self, now: Instant) {

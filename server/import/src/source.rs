@@ -382,7 +382,7 @@ impl SourceFlags {
             ..Target::default()
         };
         let (input, out, err) = (&mut io::empty(), &mut io::sink(), &mut io::sink());
-        let terminal = Terminal { env: BTreeMap::new(), input, out, err };
+        let terminal = Terminal::new(BTreeMap::new(), input, out, err);
         let mut client = Client::new(&target, &terminal).map_err(|it| it.to_string())?;
         if self.source_ca_file.is_some() {
             client.api.endpoint = client.api.endpoint.over_tls();

@@ -2,11 +2,13 @@
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use serde_json::json;
 use tribune_base::secret::Digest;
 use tribune_io::clock;
 use tribune_io::tls::enroll;
 
 use super::client::{Client, Reply};
+use super::format::{Format, print_json};
 use super::operator::connect;
 use super::table;
 use super::target::Target;
@@ -16,7 +18,7 @@ use super::terminal::{Failure, Terminal, Usage};
 pub(crate) enum JoinToken {
     Create(Create),
     /// List the join tokens that are still valid
-    List(Plain),
+    List(Show),
     /// Delete a join token, by the start of its ID or by its text. Nodes that have joined with it stay
     Delete(Named),
 }
@@ -26,7 +28,7 @@ pub(crate) enum ClusterKey {
     /// Replace the cluster key and all certificates that depend on it. This deletes all join tokens
     Rotate(Plain),
     /// Show how far a rotation is, and the nodes that it waits for
-    Status(Plain),
+    Status(Show),
 }
 
 /// Create a join token, and print it
@@ -54,6 +56,14 @@ pub(crate) struct Plain {
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    plain: Plain,
 }
 
 #[derive(Args, Debug)]
@@ -92,17 +102,7 @@ impl JoinToken {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Create(command) => command.run(terminal),
-            Self::List(command) => {
-                let tokens = join_tokens(&command.connect(terminal)?)?.into_iter();
-                let rows =
-                    tokens.filter(|it| !it.has_expired() && it.uses_left != Some(0)).map(|it| {
-                        let uses =
-                            it.uses_left.map_or_else(|| "any".to_owned(), |it| it.to_string());
-                        vec![format!("{:.12}", it.id), it.role, it.node, uses, it.expires]
-                    });
-                terminal.line(table::titled(&["ID", "Role", "Node", "Uses", "Expires"], rows));
-                Ok(())
-            }
+            Self::List(command) => command.join_tokens(terminal),
             Self::Delete(command) => command.delete_token(terminal),
         }
     }
@@ -132,13 +132,11 @@ impl Create {
 
 impl ClusterKey {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let (Self::Rotate(command) | Self::Status(command)) = self;
-        let client = command.connect(terminal)?;
+        let client = match self {
+            Self::Rotate(command) => command.connect(terminal)?,
+            Self::Status(command) => return command.cluster_key(terminal),
+        };
         let keys = keys(&client)?;
-        if matches!(self, Self::Status(_)) {
-            keys.print(terminal);
-            return Ok(());
-        }
         let failed = |error| format!("Error rotating cluster key: {error}");
         let datacenters =
             client.get("/v1/catalog/datacenters", &[]).and_then(Reply::json::<Vec<String>>);
@@ -163,26 +161,49 @@ impl ClusterKey {
     }
 }
 
-impl Keys {
-    fn print(self, terminal: &mut Terminal<'_>) {
-        let pairs = [
-            ("Stage", self.stage),
-            ("Version", self.version.to_string()),
-            ("Authorities", self.authorities.join(" ")),
-        ];
-        let mut nodes = self.nodes;
-        nodes.sort_by(|a, b| a.node.cmp(&b.node));
-        let rows = nodes.into_iter().map(|it| {
-            let state = match it {
-                Row { evicted: true, .. } => "evicted",
-                _ if it.has_expired() => "expired",
-                _ if it.version == self.version => "current",
-                _ => "awaited",
-            };
-            vec![it.node, it.role, state.to_owned(), it.expires]
+impl Show {
+    fn join_tokens(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let mut tokens = join_tokens(&self.plain.connect(terminal)?)?;
+        tokens.retain(|it| !it.has_expired() && it.uses_left != Some(0));
+        if self.format.is_json() {
+            let token = |it: &Row| json!({ "ID": it.id, "Role": it.role, "Node": it.node, "UsesLeft": it.uses_left, "Expires": it.expires });
+            print_json(&Vec::from_iter(tokens.iter().map(token)), terminal);
+            return Ok(());
+        }
+        let rows = tokens.into_iter().map(|it| {
+            let uses = it.uses_left.map_or_else(|| "any".to_owned(), |it| it.to_string());
+            vec![format!("{:.12}", it.id), it.role, it.node, uses, it.expires]
         });
+        terminal.table(&["ID", "Role", "Node", "Uses", "Expires"], rows);
+        Ok(())
+    }
+
+    fn cluster_key(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let Keys { version, stage, authorities, mut nodes, .. } =
+            keys(&self.plain.connect(terminal)?)?;
+        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        let state = |it: &Row| match it {
+            Row { evicted: true, .. } => "evicted",
+            _ if it.has_expired() => "expired",
+            _ if it.version == version => "current",
+            _ => "awaited",
+        };
+        if self.format.is_json() {
+            let node = |it: &Row| json!({ "Node": it.node, "Role": it.role, "State": state(it), "Expires": it.expires });
+            let nodes = Vec::from_iter(nodes.iter().map(node));
+            let all = json!({ "Stage": stage, "Version": version, "Authorities": authorities, "Nodes": nodes });
+            print_json(&all, terminal);
+            return Ok(());
+        }
+        let pairs = [
+            ("Stage", stage),
+            ("Version", version.to_string()),
+            ("Authorities", authorities.join(" ")),
+        ];
         terminal.line(table::pairs(&pairs, 2) + "\n");
-        terminal.line(table::titled(&["Node", "Role", "State", "Expires"], rows));
+        let row = |it: &Row| [&it.node, &it.role, state(it), &it.expires].map(str::to_owned).into();
+        terminal.table(&["Node", "Role", "State", "Expires"], nodes.iter().map(row));
+        Ok(())
     }
 }
 

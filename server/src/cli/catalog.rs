@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tribune_base::json;
 
 use super::client::Client;
+use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use super::{assignment, table};
@@ -33,6 +34,8 @@ impl Catalog {
 #[derive(Args, Debug)]
 pub(crate) struct Datacenters {
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -45,7 +48,11 @@ impl Datacenters {
         let names = client.get("/v1/catalog/datacenters", &[]).and_then(|it| it.json());
         let names: Vec<String> =
             names.map_err(|error| format!("Error listing datacenters: {error}"))?;
-        names.iter().for_each(|it| terminal.item(it));
+        self.format.print(terminal, names, |names, terminal| {
+            for name in names {
+                terminal.item(name);
+            }
+        });
         Ok(())
     }
 }
@@ -69,12 +76,14 @@ pub(crate) struct Nodes {
     #[arg(long, value_name = "name")]
     service: Option<String>,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Node {
     #[serde(rename = "ID", default)]
@@ -115,14 +124,17 @@ impl Nodes {
         query.extend(self.filter.as_deref().map(|it| ("filter", it)));
         let mut nodes =
             self.fetch(&client, &query).map_err(|error| format!("Error listing nodes: {error}"))?;
-        if nodes.is_empty() {
-            terminal.note("No nodes match the given query - try expanding your search.");
-            return Ok(());
-        }
         if self.near.is_none() {
             nodes.sort_by(|a, b| a.node.cmp(&b.node));
         }
-        terminal.line(table::columns(if self.detailed { detailed(&nodes) } else { brief(&nodes) }));
+        if self.format.is_json() {
+            print_json(&nodes, terminal);
+        } else if nodes.is_empty() {
+            terminal.note("No nodes match the given query - try expanding your search.");
+        } else {
+            let rows = if self.detailed { detailed(&nodes) } else { brief(&nodes) };
+            terminal.line(table::columns(rows));
+        }
         Ok(())
     }
 
@@ -183,6 +195,8 @@ pub(crate) struct Services {
     #[arg(long)]
     tags: bool,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -206,17 +220,24 @@ impl Services {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         no_arguments(&self.args)?;
         let client = connect(&self.target, terminal)?;
-        let services = self.fetch(&client)?;
+        let mut services = self.fetch(&client)?;
+        for tags in services.values_mut() {
+            tags.sort();
+            tags.dedup();
+        }
+        if self.format.is_json() {
+            print_json(&services, terminal);
+            return Ok(());
+        }
         if services.is_empty() {
             terminal.note("No services match the given query - try expanding your search.");
             return Ok(());
         }
-        let width = services.keys().map(|it| it.chars().count()).max().unwrap_or(0) + 6;
-        for (name, mut tags) in services {
-            tags.sort();
-            tags.dedup();
+        let width = services.keys().map(|it| table::width(it)).max().unwrap_or(0) + 6;
+        for (name, tags) in services {
             if self.tags {
-                terminal.item(format!("{name:width$}{}", tags.join(",")));
+                let gap = " ".repeat(width - table::width(&name));
+                terminal.item(format!("{name}{gap}{}", tags.join(",")));
             } else {
                 terminal.item(name);
             }

@@ -3,6 +3,8 @@
 //! The scripts ask the binary for suggestions, so they fit every release. The generators for clap are of no
 //! use here, because they write flags with two dashes.
 
+mod names;
+
 use clap::{Args, Command};
 
 use super::shim::{find_command, is_switch};
@@ -22,7 +24,11 @@ pub(crate) struct Completion {
 impl Completion {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         if self.suggest {
-            for (word, help) in suggest(&root(), &self.args) {
+            let root = root();
+            let names = names::suggest(&root, &self.args, terminal)
+                .into_iter()
+                .map(|it| (it, String::new()));
+            for (word, help) in suggest(&root, &self.args).into_iter().chain(names) {
                 terminal.line(format!("{word}\t{help}"));
             }
             return Ok(());
@@ -42,7 +48,8 @@ impl Completion {
 /// files.
 fn suggest(root: &Command, words: &[String]) -> Vec<(String, String)> {
     let Some((last, before)) = words.split_last() else { return Vec::new() };
-    let (command, _, arguments) = find_command(root, before);
+    let before = Vec::from_iter(before.iter().filter(|it| *it != "help").cloned());
+    let (command, _, arguments) = find_command(root, &before);
     let flag = |word: &str| {
         let name = word.strip_prefix('-')?.trim_start_matches('-');
         flags(command).find(|it| it.0 == name).map(|it| it.1)
@@ -73,6 +80,7 @@ fn suggest(root: &Command, words: &[String]) -> Vec<(String, String)> {
 fn commands_flags_and_values_are_suggested() {
     let cases = [
         ("key", "keygen keyring"),
+        ("help kv g", "get"),
         ("acl policy cr", "create"),
         ("kv get -rec", "-recurse"),
         ("kv get -recurse -tok", "-token -token-file"),

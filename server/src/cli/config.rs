@@ -2,9 +2,10 @@
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use tribune_base::hcl::{self, Format};
+use tribune_base::hcl;
 
 use super::client::{Client, Reply};
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use super::xds;
@@ -25,10 +26,18 @@ pub(crate) enum Config {
         /// List only the entries that match this expression.
         #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
         filter: String,
+        #[command(flatten)]
+        format: Format,
     },
     Migrate(super::migrate::Migrate),
     /// Print a configuration entry as JSON
-    Read(Entry),
+    Read {
+        #[command(flatten)]
+        entry: Entry,
+        // Both formats are JSON.
+        #[command(flatten)]
+        format: Format,
+    },
     /// Create or replace a configuration entry
     Write(Write),
 }
@@ -90,18 +99,19 @@ impl Config {
                 xds::warn_of_entries(&client, &name, terminal);
             }
             Self::Migrate(command) => command.run(terminal)?,
-            Self::List { kind, filter } => {
+            Self::List { kind, filter, format } => {
                 let name = kind.name()?;
                 let reply = open(&kind.target, terminal)?.get(&path(name), &[("filter", filter)]);
                 let entries: Vec<Value> = reply.and_then(Reply::json).map_err(|error| {
                     format!("Error listing config entries for kind {name:?}: {error}")
                 })?;
-                entries
-                    .iter()
-                    .filter_map(|it| it["Name"].as_str())
-                    .for_each(|it| terminal.item(it));
+                format.print(terminal, entries, |entries, terminal| {
+                    for name in entries.iter().filter_map(|it| it["Name"].as_str()) {
+                        terminal.item(name);
+                    }
+                });
             }
-            Self::Read(entry) => {
+            Self::Read { entry, .. } => {
                 let name = entry.full_name()?;
                 let reply =
                     open(&entry.kind.target, terminal)?.get(&path(&name), &[("pretty", "")]);
@@ -177,5 +187,5 @@ pub(super) fn open(target: &Target, terminal: &Terminal<'_>) -> Result<Client, S
 /// Parses a file in HCL or JSON, or the standard input for `-`.
 pub(super) fn read_file(file: &str, terminal: &mut Terminal<'_>) -> Result<Value, String> {
     let text = terminal.text(&if file == "-" { file.to_owned() } else { format!("@{file}") })?;
-    hcl::parse(&text, Format::Hcl).map_err(|error| format!("Failed to parse {file}: {error}"))
+    hcl::parse(&text, hcl::Format::Hcl).map_err(|error| format!("Failed to parse {file}: {error}"))
 }

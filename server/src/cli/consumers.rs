@@ -5,6 +5,7 @@ use tribune_api::traffic::{ConsumerRow, Consumers};
 
 use super::client::Reply;
 use super::config::open;
+use super::format::Format;
 use super::table;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
@@ -12,9 +13,8 @@ use super::terminal::{Failure, Terminal};
 /// List who reads the keys with a prefix, at all agents
 #[derive(Args, Debug)]
 pub(crate) struct KvConsumers {
-    /// The format of the output.
-    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     /// A folder, such as config/shop/.
@@ -32,7 +32,7 @@ impl KvConsumers {
         let failed = |error| format!("Error listing the consumers: {error}");
         let reply = open(&self.target, terminal)?.get(&path, &[("pretty", "")]);
         let reply = reply.and_then(Reply::ok).map_err(failed)?;
-        if self.format == "json" {
+        if self.format.is_json() {
             terminal.line(String::from_utf8_lossy(&reply.body).trim_end());
         } else {
             print(&reply.json().map_err(failed)?, terminal);

@@ -1,10 +1,10 @@
 //! `tribune containers`
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::client::Client;
-use super::table;
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::text::one_line;
@@ -12,6 +12,8 @@ use crate::text::one_line;
 /// List the containers of the agent's machine, with their services or the reasons for having none
 #[derive(Args, Debug)]
 pub(crate) struct Containers {
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
 }
@@ -24,7 +26,7 @@ struct List {
     containers: Vec<Container>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Container {
     #[serde(rename = "ID")]
@@ -35,7 +37,7 @@ struct Container {
     problems: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Service {
     service: String,
@@ -55,13 +57,15 @@ impl Containers {
                 "This agent registers no containers. Restart it with -containers, or with containers.enabled in its configuration.",
             ));
         }
-        let titles = ["Container", "State", "Service", "Address", "Status"];
-        terminal.line(table::titled(&titles, list.containers.iter().flat_map(Container::rows)));
-        for container in &list.containers {
-            for problem in &container.problems {
-                terminal.line(one_line(&format!("{}: {problem}", container.name())));
+        self.format.print(terminal, list.containers, |containers, terminal| {
+            let titles = ["Container", "State", "Service", "Address", "Status"];
+            terminal.table(&titles, containers.iter().flat_map(Container::rows));
+            for container in &containers {
+                for problem in &container.problems {
+                    terminal.item(format!("{}: {problem}", container.name()));
+                }
             }
-        }
+        });
         if list.engine_error.is_empty() {
             Ok(())
         } else {

@@ -11,6 +11,7 @@ use serde_json::json;
 use tribune_client::blocking::block_on;
 
 use super::client::Client;
+use super::format::{Format, print_json};
 use super::lock::after_dashes;
 use super::lock::contender::{Cause, Contender, Timing};
 use super::lock::resource::{LOCK_FLAGS, LockError, Resource};
@@ -31,6 +32,8 @@ pub(crate) struct Elect {
     id: Option<String>,
     #[command(flatten)]
     timing: Timing,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     /// The name of the election.
@@ -77,6 +80,13 @@ impl Elect {
         let pair = api.read_key(&self.key()).await;
         let pair = pair.map_err(|error| format!("Error reading the election: {error}"))?;
         match (pair.as_ref().and_then(Leader::of), pair.and_then(|it| it.session)) {
+            (leader, Some(session)) if self.format.is_json() => {
+                let (candidate, since) = leader.map(|it| (it.candidate, it.since)).unzip();
+                print_json(
+                    &json!({ "Candidate": candidate, "Since": since, "Session": session }),
+                    terminal,
+                );
+            }
             (Some(leader), _) => terminal.line(self.describe(&leader)),
             (None, Some(session)) => {
                 terminal.line(format!("Session {session} leads {}", self.name));

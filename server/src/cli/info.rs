@@ -6,12 +6,15 @@ use clap::Args;
 use serde::Deserialize;
 
 use super::client::Client;
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
 /// Show the agent's runtime statistics
 #[derive(Args, Debug)]
 pub(crate) struct Info {
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -31,12 +34,14 @@ impl Info {
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let info = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
         let info: AgentInfo = info.map_err(|error| format!("Error querying agent: {error}"))?;
-        for (group, numbers) in info.stats {
-            terminal.line(format!("{group}:"));
-            for (name, value) in numbers {
-                terminal.line(format!("\t{name} = {value}"));
+        self.format.print(terminal, info.stats, |stats, terminal| {
+            for (group, numbers) in stats {
+                terminal.line(format!("{group}:"));
+                for (name, value) in numbers {
+                    terminal.line(format!("\t{name} = {value}"));
+                }
             }
-        }
+        });
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Reply};
 use super::config::{open, read_file};
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use super::{assignment, table};
@@ -21,9 +22,19 @@ pub(crate) enum Intention {
     /// Delete the intention with these services, or with this id
     Delete(Services),
     /// Show the intention with these services, or with this id
-    Get(Services),
+    Get {
+        #[command(flatten)]
+        format: Format,
+        #[command(flatten)]
+        services: Services,
+    },
     /// List all intentions, by precedence
-    List(Target),
+    List {
+        #[command(flatten)]
+        format: Format,
+        #[command(flatten)]
+        target: Target,
+    },
     /// List the intentions that apply to a service, by precedence
     Match(Match),
 }
@@ -66,6 +77,8 @@ pub(crate) struct Match {
     #[arg(long)]
     source: bool,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(value_name = "SERVICE")]
     args: Vec<String>,
@@ -92,19 +105,23 @@ impl Intention {
                     .map_err(|error| format!("Error deleting the intention: {error}"))?;
                 terminal.line("Intention deleted.");
             }
-            Self::Get(services) => {
+            Self::Get { format, services } => {
                 let found = services.find(&open(&services.target, terminal)?)?;
-                terminal.line(details(&found));
+                format.print(terminal, found, |found, terminal| terminal.line(details(&found)));
             }
-            Self::List(target) => {
+            Self::List { format, target } => {
                 let all: Vec<Value> = open(target, terminal)?
                     .get(PATH, &[])
                     .and_then(Reply::json)
                     .map_err(|error| format!("Error listing the intentions: {error}"))?;
-                let fields = ["ID", "SourceName", "Action", "DestinationName", "Precedence"];
-                let heading = fields.map(|it| it.replace("Name", ""));
-                let rows = all.iter().map(|row| fields.map(|it| text(&row[it])));
-                terminal.line(table::columns([heading].into_iter().chain(rows).map(Vec::from)));
+                format.print(terminal, all, |all, terminal| {
+                    let fields = ["ID", "SourceName", "Action", "DestinationName", "Precedence"];
+                    let titles = ["ID", "Source", "Action", "Destination", "Precedence"];
+                    terminal.table(
+                        &titles,
+                        all.iter().map(|row| fields.map(|it| text(&row[it])).into()),
+                    );
+                });
             }
             Self::Match(command) => command.run(terminal)?,
         }
@@ -192,7 +209,11 @@ impl Match {
         let matches: BTreeMap<String, Vec<Value>> = reply
             .and_then(Reply::json)
             .map_err(|error| format!("Error matching the connection: {error}"))?;
-        matches.values().flatten().for_each(|it| terminal.item(summary(it)));
+        self.format.print(terminal, Vec::from_iter(matches.values().flatten()), |all, terminal| {
+            for intention in all {
+                terminal.item(summary(intention));
+            }
+        });
         Ok(())
     }
 }

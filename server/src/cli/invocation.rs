@@ -1,6 +1,9 @@
-//! The arguments and variables that the process was started with.
+//! The arguments, variables and streams that the process was started with.
 
 use std::env;
+use std::io::{self, IsTerminal as _};
+
+use super::terminal::Tty;
 
 /// The name and the value of each variable that commands read.
 type Variables = Vec<(String, String)>;
@@ -21,6 +24,14 @@ pub(super) fn read() -> Result<(Vec<String>, Variables), String> {
         }
     }
     Ok((args, variables))
+}
+
+/// Which streams are terminals. `NO_COLOR` counts unless it is empty (no-color.org).
+pub(super) fn tty() -> Tty {
+    let is_out = io::stdout().is_terminal();
+    let refuses_colour = env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty())
+        || env::var_os("TERM").is_some_and(|it| it == "dumb");
+    Tty { is_out, is_err: io::stderr().is_terminal(), has_colour: is_out && !refuses_colour }
 }
 
 const ADVICE: &str = "Switch the terminal to UTF-8, or convert the text with iconv. `kv put KEY -` takes any bytes from \

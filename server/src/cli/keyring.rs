@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use hyper::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tribune_base::json;
 
 use super::client::Client;
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
@@ -33,13 +34,15 @@ pub(crate) struct Keyring {
     #[arg(long = "use", default_value = "", value_name = "string", hide_default_value = true)]
     primary: String,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
 /// The response of one gossip pool.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Pool {
     #[serde(rename = "WAN", default)]
@@ -95,10 +98,16 @@ impl Keyring {
             changed.and_then(|it| it.ok()).map_err(failed)?;
             return Ok(());
         }
-        terminal.line("==> Gathering installed encryption keys...");
+        if !self.format.is_json() {
+            terminal.line("==> Gathering installed encryption keys...");
+        }
         let pools = client.get(PATH, &query).and_then(|it| it.json());
         let pools: Vec<Pool> = pools.map_err(failed)?;
-        pools.iter().for_each(|it| show(it, terminal));
+        self.format.print(terminal, pools, |pools, terminal| {
+            for pool in &pools {
+                show(pool, terminal);
+            }
+        });
         Ok(())
     }
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::json;
 
 use super::client::Client;
+use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::text::one_line;
@@ -25,6 +27,8 @@ pub(crate) struct Maint {
     /// The id of a service of this agent. Without it, the whole node is meant.
     #[arg(long, default_value = "", value_name = "serviceID")]
     service: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -70,7 +74,7 @@ impl Maint {
         if self.enable || self.disable {
             self.switch(&client, terminal)
         } else {
-            list(&client, terminal)
+            list(&client, &self.format, terminal)
         }
     }
 
@@ -97,21 +101,33 @@ impl Maint {
     }
 }
 
-fn list(client: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+fn list(client: &Client, format: &Format, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
     let failed = |error| format!("Error querying Consul agent: {error}");
     let info: AgentInfo =
         client.get("/v1/agent/self", &[]).and_then(|it| it.json()).map_err(failed)?;
     let checks: BTreeMap<String, Check> =
         client.get("/v1/agent/checks", &[]).and_then(|it| it.json()).map_err(failed)?;
+    let name = &info.config.node_name;
+    let mut entries = Vec::new();
     for check in checks.values() {
         let reason = one_line(&check.notes);
-        if check.id == "_node_maintenance" {
-            let name = &info.config.node_name;
-            terminal.line(format!("Node:\n  Name:   {name}\n  Reason: {reason}\n"));
+        let text = if check.id == "_node_maintenance" {
+            format!("Node:\n  Name:   {name}\n  Reason: {reason}\n")
         } else if check.id.starts_with("_service_maintenance:") {
-            let id = one_line(&check.service_id);
-            terminal.line(format!("Service:\n  ID:     {id}\n  Reason: {reason}\n"));
+            format!("Service:\n  ID:     {}\n  Reason: {reason}\n", one_line(&check.service_id))
+        } else {
+            continue;
+        };
+        if format.is_json() {
+            entries.push(
+                json!({ "Node": name, "ServiceID": check.service_id, "Reason": check.notes }),
+            );
+        } else {
+            terminal.line(text);
         }
+    }
+    if format.is_json() {
+        print_json(&entries, terminal);
     }
     Ok(())
 }

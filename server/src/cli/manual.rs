@@ -5,9 +5,10 @@ use std::{fs, io};
 
 use clap::{Arg, Args, Command};
 
+use super::help::{examples, synopsis};
 use super::shim::is_switch;
 use super::terminal::{Failure, Terminal};
-use super::{flags, full_name, plain, root, synopsis};
+use super::{flags, full_name, plain, root};
 
 /// Write a manual page for each command to a directory
 #[derive(Args, Debug)]
@@ -71,6 +72,7 @@ fn page(command: &Command, path: &[String], date: &str) -> String {
             group.iter().map(|it| option(it.0, it.1)).collect(),
         );
     }
+    section("Examples", examples(path).iter().map(|it| format!(".br\n{}", escape(it))).collect());
     section(
         "See also",
         Vec::from_iter(path.split_last().map(|it| format!(".BR {} (1)", escape(&title(it.1))))),

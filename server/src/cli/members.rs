@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tribune_base::json;
 
 use super::client::Client;
+use super::format::{Format, print_json};
 use super::pattern;
-use super::table;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
@@ -30,6 +31,8 @@ pub(crate) struct Members {
     /// Show the WAN pool: the servers of all datacenters.
     #[arg(long)]
     wan: bool,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -64,35 +67,44 @@ impl Members {
             members.map_err(|error| format!("Error retrieving members: {error}"))?;
         let mut members = members.unwrap_or_default();
         members.retain(|it| status.is_match(it.status()));
-        if members.is_empty() {
-            return Err(Failure::silent(2));
-        }
         members.sort_by(|a, b| (a.segment(), &a.name).cmp(&(b.segment(), &b.name)));
-        let (heading, row): (&[_], fn(&Member) -> Vec<String>) = if self.detailed {
-            (&["Node", "Address", "Status", "Tags"], Member::detailed)
+        if self.format.is_json() {
+            print_json(&Vec::from_iter(members.iter().map(Member::to_json)), terminal);
+        } else if members.is_empty() {
+            // The original prints no titles either.
+        } else if self.detailed {
+            let titles = ["Node", "Address", "Status", "Tags"];
+            terminal.table(&titles, members.iter().map(Member::detailed));
         } else {
-            (HEADING, Member::brief)
-        };
-        let heading = heading.iter().map(|it| (*it).to_owned()).collect();
-        let rows = std::iter::once(heading).chain(members.iter().map(row));
-        terminal.line(table::columns(rows));
-        Ok(())
+            terminal.table(HEADING, members.iter().map(Member::brief));
+        }
+        if members.is_empty() { Err(Failure::silent(2)) } else { Ok(()) }
     }
 }
 
 impl Member {
-    fn brief(&self) -> Vec<String> {
-        let role = match self.tag("role") {
+    fn to_json(&self) -> Value {
+        json!({
+            "Name": self.name, "Addr": self.addr, "Port": self.port,
+            "Status": self.status(), "Type": self.role(), "Tags": self.tags,
+        })
+    }
+
+    fn role(&self) -> &'static str {
+        match self.tag("role") {
             "consul" => "server",
             "node" => "client",
             _ => "unknown",
-        };
+        }
+    }
+
+    fn brief(&self) -> Vec<String> {
         // `1.8.7:c9322c3a` is a version and a revision.
         let build =
             self.tags.get("tribune_build").map_or_else(|| self.tag("build"), String::as_str);
         let build = build.split(':').next().unwrap_or_default();
         let [address, status] = [self.address(), self.status().to_owned()];
-        let rest = [role, build, self.tag("vsn"), self.tag("dc"), self.segment()];
+        let rest = [self.role(), build, self.tag("vsn"), self.tag("dc"), self.segment()];
         [self.name.clone(), address, status].into_iter().chain(rest.map(str::to_owned)).collect()
     }
 

@@ -18,8 +18,10 @@ mod event;
 mod exec;
 mod flags;
 mod force_leave;
+mod format;
 #[doc(hidden)]
 pub mod fuzz;
+mod help;
 mod info;
 mod intention;
 mod invocation;
@@ -33,6 +35,7 @@ mod maint;
 mod manual;
 mod members;
 mod migrate;
+mod mistake;
 mod monitor;
 mod operator;
 mod pattern;
@@ -48,7 +51,6 @@ mod snapshot;
 mod sync;
 mod tls;
 mod top;
-mod unknown;
 mod validate;
 mod version;
 mod watch;
@@ -57,10 +59,11 @@ mod xds;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use tribune_client::command::hint::Hints;
 use tribune_client::command::{client, table, target, terminal};
 
+use help::usage;
 use shim::Line;
 use terminal::{Failure, Terminal};
 
@@ -166,12 +169,9 @@ pub fn run() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut terminal = Terminal {
-        env: env.into_iter().collect(),
-        input: &mut io::stdin(),
-        out: &mut io::stdout(),
-        err: &mut io::stderr(),
-    };
+    let (input, out, err) = (&mut io::stdin(), &mut io::stdout(), &mut io::stderr());
+    let mut terminal = Terminal::new(env.into_iter().collect(), input, out, err);
+    terminal.tty = invocation::tty();
     dispatch(&args, &mut terminal)
 }
 
@@ -189,33 +189,81 @@ fn dispatch(args: &[String], terminal: &mut Terminal<'_>) -> ExitCode {
             version::pretty(terminal);
             ExitCode::SUCCESS
         }
-        Line::Help(path) => {
+        Line::Help { path, unknown } => {
             terminal.line(usage(&root, &path));
+            if let Some(name) = unknown {
+                terminal.note(mistake::unknown_command(&root, &path, &name));
+            }
             ExitCode::SUCCESS
         }
         Line::NoCommand(path) => {
             terminal.note(usage(&root, &path));
+            if path.len() < args.len() {
+                terminal.hint(
+                    "Flags stand after the whole command, as in `tribune kv get -recurse app/`.",
+                );
+            }
             if path.is_empty() { ExitCode::from(127) } else { ExitCode::FAILURE }
         }
         Line::UnknownCommand { path, name } => {
-            terminal.note(unknown::explain(command_at(&root, &path), &full_name(&path), &name));
+            terminal.note(mistake::unknown_command(&root, &path, &name));
             if path.is_empty() { ExitCode::from(127) } else { ExitCode::FAILURE }
         }
-        Line::BadFlag { path, message } => bad_flag(&root, &path, &message, terminal),
-        Line::Run(words) => run_command(&root, &words, terminal),
+        Line::UnknownFlag { path, name } => {
+            terminal.note(mistake::unknown_flag(&root, &path, &name));
+            ExitCode::FAILURE
+        }
+        Line::BadFlag { path, message } => {
+            terminal.note(message);
+            terminal.hint(mistake::see_flags(&path));
+            ExitCode::FAILURE
+        }
+        Line::Run(words) => run_command(&root, args, &words, terminal),
     }
 }
 
-fn run_command(root: &clap::Command, words: &[String], terminal: &mut Terminal<'_>) -> ExitCode {
-    let path = words[1..].iter().take_while(|it| !it.starts_with('-'));
-    let path: Vec<_> = path.cloned().collect();
+/// `words` is the translation of `args`. The hints follow all that the command prints.
+fn run_command(
+    root: &clap::Command,
+    args: &[String],
+    words: &[String],
+    terminal: &mut Terminal<'_>,
+) -> ExitCode {
+    let (command, path, _) = shim::find_command(root, args);
     let parsed = root.clone().try_get_matches_from(words);
-    match parsed.and_then(|it| Cli::from_arg_matches(&it)) {
-        Ok(cli) => cli
-            .command
-            .run(terminal)
-            .unwrap_or_else(|failure| failure.report(terminal, &usage(root, &path))),
-        Err(error) => bad_flag(root, &path, &explain(&error), terminal),
+    let hints = terminal.hints.clone();
+    let (code, hint) =
+        match parsed.and_then(|it| Cli::from_arg_matches(&it)).map(|it| it.command.run(terminal)) {
+            Ok(Ok(ExitCode::SUCCESS)) => {
+                (ExitCode::SUCCESS, hints.for_result().filter(|_| format::is_offered_by(command)))
+            }
+            Ok(Ok(code)) => (code, hints.take_for_failure(None)),
+            Ok(Err(failure)) => {
+                let hint = hint_for(&failure, command, &path, &hints);
+                (failure.report(terminal, &usage(root, &path)), hint)
+            }
+            Err(error) => {
+                terminal.note(mistake::explain(&error));
+                (ExitCode::FAILURE, Some(mistake::for_value(&error, &path)))
+            }
+        };
+    if let Some(hint) = mistake::misplaced_flag(command, args, words).or(hint) {
+        terminal.hint(hint);
+    }
+    code
+}
+
+fn hint_for(
+    failure: &Failure,
+    command: &clap::Command,
+    path: &[String],
+    hints: &Hints,
+) -> Option<String> {
+    let for_request = hints.take_for_failure(failure.message.as_deref());
+    match &failure.message {
+        _ if for_request.is_some() || failure.usage.is_some() => for_request,
+        Some(message) => mistake::for_arguments(message, path).or_else(|| hints.for_result()),
+        None => hints.for_result().filter(|_| format::is_offered_by(command)),
     }
 }
 
@@ -280,43 +328,6 @@ impl Command {
     }
 }
 
-fn bad_flag(
-    root: &clap::Command,
-    path: &[String],
-    message: &str,
-    terminal: &mut Terminal<'_>,
-) -> ExitCode {
-    terminal.note(message);
-    terminal.note(usage(root, path).replacen("Usage: ", "Usage:\n  ", 1));
-    ExitCode::FAILURE
-}
-
-/// Returns the help text of the command with this path.
-fn usage(root: &clap::Command, path: &[String]) -> String {
-    let command = command_at(root, path);
-    let line = synopsis(command, path);
-    let template = "Usage: {usage}\n\n  {about}\n\n{all-args}";
-    let mut command = command.clone().override_usage(line).help_template(template);
-    // The documentation writes flags with one dash.
-    let text = command.render_help().to_string().replace(" --", " -");
-    text.trim_end().to_owned()
-}
-
-/// Returns the line that shows how to call `command`, which has this path.
-fn synopsis(command: &clap::Command, path: &[String]) -> String {
-    let name = full_name(path);
-    match (path.is_empty(), command.has_subcommands()) {
-        (true, _) => format!("{name} [--version] [--help] <command> [<args>]"),
-        (false, true) => format!("{name} <subcommand> [options] [args]"),
-        (false, false) => {
-            let positionals = command.get_positionals().filter(|it| !it.is_hide_set());
-            let names = positionals.flat_map(|it| it.get_value_names().unwrap_or_default());
-            let names = names.map(|it| format!(" [{it}]")).collect::<String>();
-            format!("{name} [options]{names}")
-        }
-    }
-}
-
 /// Returns the documented flags of a command, with their names.
 fn flags(command: &clap::Command) -> impl Iterator<Item = (&str, &clap::Arg)> {
     command
@@ -339,23 +350,24 @@ fn full_name(path: &[String]) -> String {
     path.iter().fold("tribune".to_owned(), |full, name| full + " " + name)
 }
 
-/// Describes an error of clap in the words of the original's flag library.
-fn explain(error: &clap::Error) -> String {
-    let text = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => Some(text.as_str()),
-        _ => None,
-    };
-    let (Some(flag), Some(value)) =
-        (text(ContextKind::InvalidArg), text(ContextKind::InvalidValue))
-    else {
-        return error.to_string().trim_end().to_owned();
-    };
-    let name = flag.split_whitespace().next().unwrap_or(flag).trim_start_matches('-');
-    let reason = std::error::Error::source(error)
-        .map(ToString::to_string)
-        .filter(|it| ["Missing ", "strconv.", "time: "].iter().any(|word| it.starts_with(word)))
-        .unwrap_or_else(|| "parse error".to_owned());
-    format!("invalid value {value:?} for flag -{name}: {reason}")
+/// Returns all commands that have no subcommands, with their paths.
+fn leaves(command: &clap::Command) -> Vec<(Vec<String>, &clap::Command)> {
+    if !command.has_subcommands() {
+        return vec![(Vec::new(), command)];
+    }
+    let mut all = Vec::new();
+    for child in command.get_subcommands() {
+        for (mut path, leaf) in leaves(child) {
+            path.insert(0, child.get_name().to_owned());
+            all.push((path, leaf));
+        }
+    }
+    all
+}
+
+/// A number with its noun: `1 key`, `2 keys`.
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Parses `name=value`.

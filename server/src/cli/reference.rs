@@ -2,6 +2,7 @@
 
 use clap::{Arg, Args as _, Command, CommandFactory as _};
 
+use super::help::examples;
 use super::target::Target;
 use super::{Cli, command_at, usage};
 use tribune_golden::{check_page, table};
@@ -41,6 +42,13 @@ fn subcommands(root: &Command, parent: &[String], shared: &[[String; 2]]) -> Str
         }
         text += "\n";
         text += &table(TITLES, rows);
+        let examples = examples(&path);
+        if !examples.is_empty() {
+            text += &table(
+                ["Example"],
+                examples.iter().filter(|it| !it.starts_with('#')).map(|it| [format!("`{it}`")]),
+            );
+        }
     }
     text
 }
@@ -86,5 +94,5 @@ const TITLES: [&str; 2] = ["Argument", "Meaning"];
 const INTRODUCTION: &str = "# Commands
 
 A flag has one dash or two, and its value follows `=` or a space. Flags stand before the other arguments. Each
-command explains itself with `-help`.
+command explains itself with `-help`. [The command line](../cli.md) describes output, hints and completion.
 ";

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::json;
 use tribune_base::coordinate::{Coordinate, DIMENSIONS};
 
 use super::client::Client;
+use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
 
@@ -16,6 +18,8 @@ pub(crate) struct Rtt {
     /// Use the WAN coordinates of servers. Both arguments have the form <name>.<datacenter>.
     #[arg(long)]
     wan: bool,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     /// The names of two nodes. The second defaults to the agent's own node.
@@ -92,6 +96,13 @@ impl Rtt {
             found.map_err(|name| format!("Could not find a coordinate for node {name:?}"))?;
         let ms = one.coordinate().distance(&other.coordinate()).as_secs_f64() * 1_000.0;
         let which = if self.wan { "WAN" } else { "LAN" };
+        if self.format.is_json() {
+            print_json(
+                &json!({ "From": first, "To": second, "Milliseconds": ms, "Pool": which }),
+                terminal,
+            );
+            return Ok(());
+        }
         let line = format!("Estimated {first} <-> {second} rtt: {ms:.3} ms");
         terminal.line(format!("{line} (using {which} coordinates)"));
         Ok(())

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use tribune_base::hcl::Format;
+use tribune_base::text::is_dns_label;
 
 use super::assignment;
 use super::client::Client;
@@ -91,6 +92,9 @@ impl Register {
                 client.put("/v1/agent/service/register", &[], body).and_then(|it| it.ok());
             registered.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
             terminal.line(format!("Registered service: {name}"));
+            if !is_dns_label(name) {
+                terminal.note(format!("Warning: DNS cannot return {name:?}. {DNS_NAMES}"));
+            }
         }
         Ok(())
     }
@@ -208,3 +212,6 @@ fn text<'a>(service: &'a Value, name: &str) -> &'a str {
     let mut found = fields.filter(|it| it.0.eq_ignore_ascii_case(name));
     found.next().and_then(|it| it.1.as_str()).unwrap_or_default()
 }
+
+const DNS_NAMES: &str =
+    "That needs a name of at most 63 ASCII characters, without dots and spaces.";

@@ -14,8 +14,13 @@ pub(crate) use tribune_delivery::boolean;
 pub(crate) enum Line {
     /// Run a command. Contains the arguments for clap.
     Run(Vec<String>),
-    /// Print the help of the command with this path.
-    Help(Vec<String>),
+    /// Print the help of a command.
+    Help {
+        /// The path, as far as it names commands.
+        path: Vec<String>,
+        /// The next word after `help`, which names none.
+        unknown: Option<String>,
+    },
     /// Print the version.
     Version,
     /// The command with this path needs a subcommand, and none was given.
@@ -27,7 +32,14 @@ pub(crate) enum Line {
         /// The name that was given.
         name: String,
     },
-    /// A flag is unknown or has an invalid value.
+    /// The command with this path has no such flag.
+    UnknownFlag {
+        /// The path of the command.
+        path: Vec<String>,
+        /// The name that was given, without dashes.
+        name: String,
+    },
+    /// A flag has an invalid form or value.
     BadFlag {
         /// The path of the command.
         path: Vec<String>,
@@ -60,20 +72,40 @@ pub(crate) fn translate(root: &Command, args: &[String]) -> Line {
         let Some(name) = rest.first() else { return Line::NoCommand(path) };
         return match name.trim_start_matches('-') {
             "v" | "version" if path.is_empty() => Line::Version,
-            "h" | "help" => Line::Help(path),
+            "h" | "help" => {
+                let (found, below, others) = find_command(command, &rest[1..]);
+                let unknown =
+                    others.first().filter(|it| found.has_subcommands() && !it.starts_with('-'));
+                Line::Help { path: [path, below].concat(), unknown: unknown.cloned() }
+            }
             _ if name.starts_with('-') => Line::NoCommand(path),
             _ => Line::UnknownCommand { path, name: name.clone() },
         };
     }
     match flags(command, rest) {
-        Ok(Some(words)) => Line::Run([vec![root.get_name().to_owned()], path, words].concat()),
-        Ok(None) => Line::Help(path),
-        Err(message) => Line::BadFlag { path, message },
+        Ok(words) => Line::Run([vec![root.get_name().to_owned()], path, words].concat()),
+        Err(FlagError::Unknown(name)) if name == "h" || name == "help" => {
+            Line::Help { path, unknown: None }
+        }
+        Err(FlagError::Unknown(name)) => Line::UnknownFlag { path, name },
+        Err(FlagError::Invalid(message)) => Line::BadFlag { path, message },
     }
 }
 
-/// Translates the arguments of one command. Returns `None` if one of them requests help.
-fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, String> {
+enum FlagError {
+    /// Has the name.
+    Unknown(String),
+    /// Has the message.
+    Invalid(String),
+}
+
+/// Returns the positional arguments in the result of a translation.
+pub(super) fn positionals(words: &[String]) -> &[String] {
+    words.iter().position(|it| it == "--").map_or(&[], |at| &words[at + 1..])
+}
+
+/// Translates the arguments of one command.
+fn flags(command: &Command, args: &[String]) -> Result<Vec<String>, FlagError> {
     let mut words: Vec<(String, String)> = Vec::new();
     let mut rest = args;
     while let Some((word, tail)) = rest.split_first() {
@@ -85,22 +117,22 @@ fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, Stri
         rest = tail;
         let name = name.strip_prefix('-').unwrap_or(name);
         if name.is_empty() || name.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {word}"));
+            return Err(FlagError::Invalid(format!("bad flag syntax: {word}")));
         }
         let (name, value) = name.split_once('=').map_or((name, None), |it| (it.0, Some(it.1)));
         let Some(arg) = command.get_arguments().find(|it| it.get_long() == Some(name)) else {
-            if name == "h" || name == "help" {
-                return Ok(None);
-            }
-            return Err(format!("flag provided but not defined: -{name}"));
+            return Err(FlagError::Unknown(name.to_owned()));
         };
         let value = match (value, is_switch(arg)) {
-            (Some(value), true) => switch(arg, name, value)?.to_string(),
+            (Some(value), true) => {
+                switch(arg, name, value).map_err(FlagError::Invalid)?.to_string()
+            }
             (None, true) => true.to_string(),
             (Some(value), false) => value.to_owned(),
             (None, false) => {
-                let (value, tail) =
-                    rest.split_first().ok_or_else(|| format!("flag needs an argument: -{name}"))?;
+                let (value, tail) = rest.split_first().ok_or_else(|| {
+                    FlagError::Invalid(format!("flag needs an argument: -{name}"))
+                })?;
                 rest = tail;
                 value.clone()
             }
@@ -127,7 +159,7 @@ fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, Stri
         out.push("--".to_owned());
         out.extend_from_slice(rest);
     }
-    Ok(Some(out))
+    Ok(out)
 }
 
 /// Returns whether a flag needs no value.
@@ -202,8 +234,6 @@ mod tests {
     #[test]
     fn an_invalid_flag_is_described_like_in_the_original() {
         let cases = [
-            ("-bogus", "flag provided but not defined: -bogus"),
-            ("--bogus=1", "flag provided but not defined: -bogus"),
             ("-separator", "flag needs an argument: -separator"),
             ("---x", "bad flag syntax: ---x"),
             ("-=x", "bad flag syntax: -=x"),
@@ -214,6 +244,12 @@ mod tests {
             let want = Line::BadFlag { path: path.clone(), message: message.to_owned() };
             assert_eq!(translated(&format!("kv get {line}")), want, "{line}");
         }
+        for line in ["kv get -bogus", "kv get --bogus=1"] {
+            assert_eq!(
+                translated(line),
+                Line::UnknownFlag { path: path.clone(), name: "bogus".to_owned() }
+            );
+        }
     }
 
     #[test]
@@ -223,6 +259,10 @@ mod tests {
             path: path.iter().map(|it| (*it).to_owned()).collect(),
             name: name.to_owned(),
         };
+        let help = |path: &[&str], unknown: Option<&str>| Line::Help {
+            path: path.iter().map(|it| (*it).to_owned()).collect(),
+            unknown: unknown.map(str::to_owned),
+        };
         let cases = [
             ("", Line::NoCommand(vec![])),
             ("nosuch x", unknown(&[], "nosuch")),
@@ -231,9 +271,12 @@ mod tests {
             ("kv nosuch", unknown(&["kv"], "nosuch")),
             ("--version", Line::Version),
             ("-v", Line::Version),
-            ("--help", Line::Help(vec![])),
-            ("kv -h", Line::Help(kv())),
-            ("kv get -help", Line::Help(vec!["kv".to_owned(), "get".to_owned()])),
+            ("--help", help(&[], None)),
+            ("kv -h", help(&["kv"], None)),
+            ("kv get -help", help(&["kv", "get"], None)),
+            ("help kv get", help(&["kv", "get"], None)),
+            ("kv help get", help(&["kv", "get"], None)),
+            ("help kv gte", help(&["kv"], Some("gte"))),
         ];
         for (line, want) in cases {
             assert_eq!(translated(line), want, "{line}");

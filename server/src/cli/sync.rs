@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand};
+use serde_json::json;
 use tribune_client::blocking::block_on;
 use tribune_cloud::sync::{self, Mapping, NodePortAddress, Options, Report, Selection, Settings};
 
 use super::client::Client;
-use super::table;
+use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::log;
@@ -76,6 +77,8 @@ pub(crate) struct Cluster {
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
 }
 
@@ -83,7 +86,7 @@ impl Sync {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (Self::Kubernetes(Kubernetes { cluster: Cluster { target, .. }, .. })
         | Self::Remove(Cluster { target, .. })
-        | Self::Status(Status { target })) = self;
+        | Self::Status(Status { target, .. })) = self;
         let client = Client::new(target, terminal).map_err(|it| it.to_string())?;
         let Client { api, runtime, .. } = &client;
         match self {
@@ -94,7 +97,9 @@ impl Sync {
                 terminal.line(format!("Removed the node {node}"));
                 Ok(())
             }
-            Self::Status(_) => print(&block_on(runtime, sync::reports(api))?, terminal),
+            Self::Status(command) => {
+                command.show(&block_on(runtime, sync::reports(api))?, terminal)
+            }
         }
     }
 }
@@ -121,8 +126,9 @@ impl Kubernetes {
             bypasses_load_balancers: self.sync_load_balancer_endpoints,
         };
         let terminal = RefCell::new(terminal);
-        let note =
-            |text: &str| terminal.borrow_mut().note(format!("{} {}", log::now(), one_line(text)));
+        let note = |text: &str| {
+            terminal.borrow_mut().note_with_hint(&format!("{} {}", log::now(), one_line(text)));
+        };
         Ok(block_on(&client.runtime, async {
             let mut signals = StopSignals::new().map_err(|it| format!("Error starting: {it}"))?;
             sync::run_with(&client.api, &settings, &options, &note, async {
@@ -133,13 +139,26 @@ impl Kubernetes {
     }
 }
 
-fn print(reports: &[Report], terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-    if reports.is_empty() {
-        return Err(Failure {
-            code: 2,
-            ..Failure::new("The token sees no node that a Kubernetes sync has created.")
-        });
+impl Status {
+    fn show(&self, reports: &[Report], terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        if reports.is_empty() {
+            return Err(Failure {
+                code: 2,
+                ..Failure::new("The token sees no node that a Kubernetes sync has created.")
+            });
+        }
+        if self.format.is_json() {
+            let report = |Report { node, counts, status }: &Report| json!({ "Node": node, "Instances": counts.0, "Passing": counts.1, "Sync": status });
+            print_json(&Vec::from_iter(reports.iter().map(report)), terminal);
+        } else {
+            print(reports, terminal);
+        }
+        let is_followed = |it: &Report| it.status.as_ref().is_some_and(|it| it.obstacle.is_empty());
+        if reports.iter().all(is_followed) { Ok(()) } else { Err(Failure::silent(2)) }
     }
+}
+
+fn print(reports: &[Report], terminal: &mut Terminal<'_>) {
     let row = |Report { node, counts, status }: &Report| {
         let state = match status {
             None => "not running".to_owned(),
@@ -148,13 +167,10 @@ fn print(reports: &[Report], terminal: &mut Terminal<'_>) -> Result<(), Failure>
         };
         vec![node.clone(), counts.0.to_string(), counts.1.to_string(), state]
     };
-    terminal
-        .line(table::titled(&["Node", "Instances", "Passing", "Sync"], reports.iter().map(row)));
+    terminal.table(&["Node", "Instances", "Passing", "Sync"], reports.iter().map(row));
     for Report { node, status, .. } in reports {
         for problem in status.iter().flat_map(|it| &it.problems) {
             terminal.item(format!("{node}: {}: {}", problem.service, problem.text));
         }
     }
-    let is_followed = |it: &Report| it.status.as_ref().is_some_and(|it| it.obstacle.is_empty());
-    if reports.iter().all(is_followed) { Ok(()) } else { Err(Failure::silent(2)) }
 }

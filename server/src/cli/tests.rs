@@ -14,7 +14,8 @@ use std::thread::{self, JoinHandle};
 use super::dispatch;
 use super::terminal::Terminal;
 
-/// The result of a command: exit code, standard output and standard error.
+/// The result of a command: exit code, standard output, and standard error without the final hint, which the process
+/// tests compare.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     code: ExitCode,
@@ -80,16 +81,18 @@ impl Agent {
 
 fn run_at(address: &str, args: &[&str], input: &str) -> Outcome {
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut terminal = Terminal {
-        env: BTreeMap::from([("CONSUL_HTTP_ADDR".to_owned(), address.to_owned())]),
-        input: &mut input.as_bytes(),
-        out: &mut out,
-        err: &mut err,
-    };
+    let env = BTreeMap::from([("CONSUL_HTTP_ADDR".to_owned(), address.to_owned())]);
+    let mut input = input.as_bytes();
+    let mut terminal = Terminal::new(env, &mut input, &mut out, &mut err);
     let args: Vec<_> = args.iter().map(|it| (*it).to_owned()).collect();
     let code = dispatch(&args, &mut terminal);
     let text = |it| String::from_utf8(it).unwrap();
-    Outcome { code, out: text(out), err: text(err) }
+    let mut err = text(err);
+    if let Some(end) = err.find("\nHint: ") {
+        assert_eq!(err[end + 1..].lines().count(), 1, "{err}");
+        err.truncate(end + 1);
+    }
+    Outcome { code, out: text(out), err }
 }
 
 /// Runs a command that sends no request.
@@ -180,15 +183,15 @@ fn usage_is_printed_to_the_same_stream_as_in_the_original() {
     let cases = [
         ("", 127, "Usage: tribune [--version] [--help] <command> [<args>]\n\n"),
         ("kv", 1, "Usage: tribune kv <subcommand> [options] [args]\n\n"),
-        ("members -bogus", 1, "flag provided but not defined: -bogus\nUsage:\n"),
-        ("kv put -flags=x a b", 1, "invalid value \"x\" for flag -flags: parse error\nUsage:\n"),
+        ("members -bogus", 1, "flag provided but not defined: -bogus. Run "),
+        ("kv put -flags=x a b", 1, "invalid value \"x\" for flag -flags: parse error\n"),
         (
             "services register -name=x -meta bad",
             1,
-            "invalid value \"bad\" for flag -meta: Missing \"=\" value in argument: bad\nUsage:\n",
+            "invalid value \"bad\" for flag -meta: Missing \"=\" value in argument: bad\n",
         ),
-        ("kv get -separator", 1, "flag needs an argument: -separator\nUsage:\n"),
-        ("agent -http-port=x", 1, "invalid value \"x\" for flag -http-port: parse error\nUsage:\n"),
+        ("kv get -separator", 1, "flag needs an argument: -separator\n"),
+        ("agent -http-port=x", 1, "invalid value \"x\" for flag -http-port: parse error\n"),
     ];
     for (line, code, want) in cases {
         let outcome = run(line);
@@ -213,10 +216,14 @@ fn usage_is_printed_to_the_same_stream_as_in_the_original() {
 }
 
 #[test]
-fn an_unknown_command_is_reported_with_the_most_similar_one() {
+fn a_typo_gets_one_line_with_what_was_meant() {
     let cases = [
         ("agnet", 127, "Unknown command \"tribune agnet\". Did you mean \"tribune agent\"?"),
-        ("qqq", 127, "Unknown command \"tribune qqq\"."),
+        (
+            "qqq",
+            127,
+            "Unknown command \"tribune qqq\". Run \"tribune -help\" for a list of commands.",
+        ),
         ("peering list", 127, "\"tribune peering\" is not available in this release."),
         (
             "services imported-services",
@@ -228,12 +235,26 @@ fn an_unknown_command_is_reported_with_the_most_similar_one() {
             1,
             "Unknown command \"tribune kv delte\". Did you mean \"tribune kv delete\"?",
         ),
+        ("kv gte", 1, "Did you mean \"tribune kv get\"?"),
+        ("kv set a b", 1, "Did you mean \"tribune kv put\"?"),
+        ("kv rm a", 1, "Did you mean \"tribune kv delete\"?"),
+        ("kv list", 1, "Did you mean \"tribune kv get -keys\"?"),
+        ("services ls", 1, "Did you mean \"tribune services list\"?"),
+        ("diagnose", 127, "Did you mean \"tribune operator diagnose\"?"),
+        ("agent -dve", 1, "flag provided but not defined: -dve. Did you mean -dev?"),
+        ("kv get -recursive a", 1, "Did you mean -recurse?"),
+        ("members -dc=a", 1, "Did you mean -datacenter?"),
+        ("members -json", 1, "Did you mean -format=json?"),
+        ("leave -json", 1, "Run \"tribune leave -help\" for a list of flags."),
     ];
     for (line, code, want) in cases {
         let outcome = run(line);
         assert_eq!((outcome.code, outcome.out.as_str()), (code.into(), ""), "{line}");
-        assert_eq!(outcome.err.lines().next(), Some(want), "{line}");
-        assert_eq!(outcome.err.lines().count(), 2, "{line}: {}", outcome.err);
+        assert!(
+            outcome.err.contains(want) && outcome.err.lines().count() == 1,
+            "{line}: {}",
+            outcome.err
+        );
     }
 }
 
@@ -321,8 +342,37 @@ fn kv_delete_removes_keys_and_prefixes() {
         |answers, args: &[&str]| Agent::new(answers).run(&[&["kv", "delete"], args].concat());
     let gone = printed("Success! Deleted key: nope");
     assert_eq!(delete(&[("DELETE /v1/kv/nope", 200, "true")], &["nope"]), gone);
-    let gone = printed("Success! Deleted keys with prefix: a/");
-    assert_eq!(delete(&[("DELETE /v1/kv/a/?recurse=", 200, "true")], &["-recurse", "a/"]), gone);
+    let requests =
+        &[("GET /v1/kv/a/?keys=", 429, "Busy"), ("DELETE /v1/kv/a/?recurse=", 200, "true")];
+    let err =
+        "The deleted keys could not be counted: Unexpected response code: 429 (Busy)\n".to_owned();
+    let gone = Outcome { err, ..printed("Success! Deleted keys with prefix: a/") };
+    assert_eq!(delete(requests, &["-recurse", "a/"]), gone);
+    // Another client writes at index 11, between the reading and the deletion.
+    let requests = &[
+        ("GET /v1/kv/a/?keys=", 200, r#"["a/b"]"#),
+        ("GET /v1/history/versions/a/?limit=1&recurse=", 200, "@10 []"),
+        ("DELETE /v1/kv/a/?recurse=", 200, "true"),
+        (
+            "GET /v1/history/versions/a/b?limit=10",
+            200,
+            r#"[{"Index":12,"Deleted":true},{"Index":3,"Deleted":true}]"#,
+        ),
+    ];
+    let undo = "To undo this and all later changes there: tribune kv rollback -recurse";
+    assert_eq!(
+        delete(requests, &["-recurse", "a/"]).err,
+        format!("Deleted 1 key.\n{undo} -to=11 a/\n")
+    );
+    let requests = &[
+        ("GET /v1/kv/a/?keys=", 200, r#"["a/b"]"#),
+        ("GET /v1/history/versions/a/?limit=1&recurse=", 200, "@10 []"),
+        ("DELETE /v1/kv/a/?recurse=", 500, "leadership lost"),
+    ];
+    let error = "Error! Did not delete prefix a/: Unexpected response code: 500 (leadership lost)";
+    let unknown =
+        failed(&format!("{error}\nThe keys may have been deleted all the same.\n{undo} -to=10 a/"));
+    assert_eq!(delete(requests, &["-recurse", "a/"]), unknown);
     let lost = failed("Error! Did not delete key i/1: CAS failed");
     let cas = &[("DELETE /v1/kv/i/1?cas=1", 200, "false")];
     assert_eq!(delete(cas, &["-cas", "-modify-index=1", "i/1"]), lost);
@@ -387,6 +437,8 @@ fn catalog_prints_datacenters_nodes_and_services() {
     let agent = Agent::new(&[("GET /v1/catalog/services", 200, SERVICES)]);
     let want = "consul      \nweb         a,b";
     assert_eq!(agent.run(&["catalog", "services", "-tags"]), printed(want));
+    let agent = Agent::new(&[("GET /v1/catalog/services", 200, r#"{"web":["a"],"订单":["b"]}"#)]);
+    assert_eq!(agent.run(&["catalog", "services", "-tags"]), printed("web       a\n订单      b"));
     let agent = Agent::new(&[("GET /v1/catalog/node/nope", 200, "null")]);
     let want = noted(0, "No services match the given query - try expanding your search.");
     assert_eq!(agent.run(&["catalog", "services", "-node=nope"]), want);

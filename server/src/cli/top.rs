@@ -1,7 +1,6 @@
 //! `tribune top`
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 use std::thread;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use tribune_api::traffic::{self, CallerRow, Load, TargetRow, bytes_text, rate_te
 
 use super::client::{Client, Reply};
 use super::config::open;
+use super::format::{Format, print_json};
 use super::table;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
@@ -31,12 +31,11 @@ pub(crate) struct Top {
     /// The number of callers and of targets, at most 50.
     #[arg(long, value_name = "int", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=50))]
     limit: u8,
-    /// Print once, also in a terminal.
+    /// Print once, also in a terminal. JSON is always printed once.
     #[arg(long)]
     once: bool,
-    /// The format of the output. JSON is printed once.
-    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -66,12 +65,12 @@ impl Top {
         let (client, mut descriptions) =
             (open(&self.target, terminal)?, TokenDescriptions::default());
         let top = self.fetch(&client, &mut descriptions)?;
-        if self.format == "json" {
-            terminal.line(serde_json::to_string_pretty(&top).map_err(|it| it.to_string())?);
+        if self.format.is_json() {
+            print_json(&top, terminal);
             return Ok(());
         }
         let mut text = self.text(&top);
-        if self.once || !io::stdout().is_terminal() {
+        if self.once || !terminal.tty.is_out {
             terminal.line(text);
             return Ok(());
         }

@@ -13,7 +13,7 @@ use tribune_xds::{ENTRY_KINDS, problems_of};
 
 use super::client::{Client, Reply};
 use super::config::open;
-use super::table;
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
 use crate::text::one_line;
@@ -57,6 +57,8 @@ pub(crate) struct Bootstrap {
 
 #[derive(Args, Debug)]
 pub(crate) struct Status {
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
 }
@@ -210,27 +212,7 @@ impl Status {
         let clients =
             client.get("/v1/agent/xds/clients", &[]).and_then(Reply::json::<Vec<status::Client>>);
         let clients = clients.map_err(|error| format!("Error listing the xDS clients: {error}"))?;
-        let (mut rows, mut problems) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for status::Client { id, address, program, rejections, problems: own, names } in &clients {
-            let row = |cells: [&str; 3]| {
-                let all = [&**id, address, program].into_iter().chain(cells).map(str::to_owned);
-                all.chain([rejections.to_string()]).collect()
-            };
-            rows.extend(names.is_empty().then(|| row(["-"; 3])));
-            let mut report = |problem| problems.entry(problem).or_default().push((id, address));
-            own.iter().cloned().for_each(&mut report);
-            for it in names {
-                rows.push(row([&it.name, &it.endpoints.to_string(), it.state.name()]));
-                it.problems.iter().for_each(|problem| report(format!("{}: {problem}", it.name)));
-            }
-        }
-        let titles = ["Client", "Address", "Program", "Name", "Endpoints", "State", "Rejections"];
-        terminal.line(table::titled(&titles, rows.into_iter()));
-        for (problem, clients) in problems {
-            let ((id, address), others) = (clients[0], clients.len() - 1);
-            let more = if others == 0 { String::new() } else { format!(", and {others} more") };
-            terminal.item(format!("{problem} ({id} at {address}{more})"));
-        }
+        self.format.print(terminal, &clients[..], print_clients);
         let mut names = clients.iter().flat_map(|it| &it.names);
         if names.any(|it| it.endpoints == 0 || matches!(it.state, State::Waiting | State::Rejected))
         {
@@ -238,6 +220,32 @@ impl Status {
         } else {
             Ok(())
         }
+    }
+}
+
+fn print_clients(clients: &[status::Client], terminal: &mut Terminal<'_>) {
+    let (mut rows, mut problems) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for status::Client { id, address, program, rejections, problems: own, names } in clients {
+        let row = |cells: [&str; 3]| {
+            let all = [&**id, address, program].into_iter().chain(cells).map(str::to_owned);
+            all.chain([rejections.to_string()]).collect()
+        };
+        rows.extend(names.is_empty().then(|| row(["-"; 3])));
+        let mut found = own.clone();
+        for it in names {
+            rows.push(row([&it.name, &it.endpoints.to_string(), it.state.name()]));
+            found.extend(it.problems.iter().map(|problem| format!("{}: {problem}", it.name)));
+        }
+        for problem in found {
+            problems.entry(problem).or_default().push((id, address));
+        }
+    }
+    let titles = ["Client", "Address", "Program", "Name", "Endpoints", "State", "Rejections"];
+    terminal.table(&titles, rows.into_iter());
+    for (problem, clients) in problems {
+        let ((id, address), others) = (clients[0], clients.len() - 1);
+        let more = if others == 0 { String::new() } else { format!(", and {others} more") };
+        terminal.item(format!("{problem} ({id} at {address}{more})"));
     }
 }
 

@@ -66,10 +66,10 @@ impl Client {
         if flag(terminal, "CONSUL_HTTP_SSL") == Some(true) {
             endpoint = endpoint.over_tls();
         }
-        let (mut headers, state) = (Vec::new(), ClientState::default());
-        if let Some(token) = token(target, terminal, &state)? {
-            headers.push((TOKEN, token));
-        }
+        let (mut headers, state) = (Vec::new(), ClientState::new(terminal.hints.clone()));
+        let token = token(target, terminal, &state)?;
+        terminal.hints.set_has_token(token.is_some());
+        headers.extend(token.map(|it| (TOKEN, it)));
         if let Some(auth) = terminal.env("CONSUL_HTTP_AUTH") {
             let auth = if auth.contains(':') { auth.to_owned() } else { format!("{auth}:") };
             headers.push(("Authorization", format!("Basic {}", json::base64(auth.as_bytes()))));

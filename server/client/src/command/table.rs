@@ -1,27 +1,54 @@
 //! Tables without lines: columns are two spaces apart, and lines end without spaces.
 
-use comfy_table::presets::NOTHING;
-use comfy_table::{ContentArrangement, Table};
+use unicode_width::UnicodeWidthStr as _;
 
+use super::colour::Colour;
 use crate::text::one_line;
 
 /// Formats `rows` in left-aligned columns. The first row is the heading.
 pub fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut table = Table::new();
-    table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    for row in rows {
-        table.add_row(row.iter().map(|it| one_line(it)));
-    }
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    let lines: Vec<_> = table.lines().map(|it| it.trim_end().to_owned()).collect();
-    lines.join("\n")
+    layout(rows.into_iter().collect(), false)
 }
 
 /// Formats `rows` in columns below their titles.
 pub fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    columns([titles.iter().map(|it| (*it).to_owned()).collect()].into_iter().chain(rows))
+    columns(with_titles(titles, rows))
+}
+
+pub(super) fn with_titles(
+    titles: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> Vec<Vec<String>> {
+    [titles.iter().map(|it| (*it).to_owned()).collect()].into_iter().chain(rows).collect()
+}
+
+pub(super) fn layout(mut rows: Vec<Vec<String>>, has_colour: bool) -> String {
+    let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
+    for row in &mut rows {
+        for (cell, width) in row.iter_mut().zip(&mut widths) {
+            *cell = one_line(cell);
+            *width = cell.width().max(*width);
+        }
+    }
+    let mut lines = Vec::new();
+    for row in &rows {
+        let mut line = String::new();
+        for (column, cell) in row.iter().enumerate() {
+            let title = rows[0].get(column).filter(|_| has_colour && !lines.is_empty());
+            match title.and_then(|it| Colour::of_cell(it, cell)) {
+                Some(colour) => line += &colour.paint(cell),
+                None => line += cell,
+            }
+            line += &" ".repeat(widths[column] - cell.width() + 2);
+        }
+        lines.push(line.trim_end().to_owned());
+    }
+    lines.join("\n")
+}
+
+/// The number of columns that a text takes in a terminal. A Chinese character takes two.
+pub fn width(text: &str) -> usize {
+    one_line(text).width()
 }
 
 /// Formats names and values in two columns, `gap` spaces apart.
@@ -43,4 +70,12 @@ fn each_column_is_as_wide_as_its_longest_cell() {
 fn the_values_of_pairs_are_aligned() {
     let text = pairs(&[("Key", "a".to_owned()), ("CreateIndex", "1".to_owned())], 6);
     assert_eq!(text, "Key              a\nCreateIndex      1");
+}
+
+#[test]
+fn neither_wide_characters_nor_colours_move_a_column() {
+    let rows = [["订单", "failed", "a"], ["failed", "left", "b"]];
+    let rows = rows.into_iter().map(|it| it.map(str::to_owned).to_vec());
+    let want = "Node    Status  ID\n订单    \x1b[31mfailed\x1b[0m  a\nfailed  left    b";
+    assert_eq!(layout(with_titles(&["Node", "Status", "ID"], rows), true), want);
 }

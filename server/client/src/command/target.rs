@@ -1,6 +1,7 @@
 //! The flags that all client commands share: the agent's address and the token.
 
 use clap::Args;
+use tribune_base::text::shell_word;
 
 /// The agent that receives the requests of a command, and the settings for all of them.
 #[derive(Args, Clone, Debug, Default)]
@@ -36,6 +37,29 @@ pub struct Target {
     /// The name the agent's certificate must have. [env: `CONSUL_TLS_SERVER_NAME`]
     #[arg(long, value_name = "name", help_heading = HEADING)]
     pub tls_server_name: Option<String>,
+}
+
+impl Target {
+    /// The flags with which another command reaches the same data, each after a space. The secret of -token is omitted.
+    pub fn to_flags(&self) -> String {
+        let flags = [
+            ("http-addr", &self.http_addr),
+            ("datacenter", &self.datacenter),
+            ("token-file", &self.token_file),
+            ("ca-file", &self.ca_file),
+            ("ca-path", &self.ca_path),
+            ("client-cert", &self.client_cert),
+            ("client-key", &self.client_key),
+            ("tls-server-name", &self.tls_server_name),
+        ];
+        let mut text = String::new();
+        for (name, value) in flags {
+            if let Some(value) = value {
+                text += &format!(" -{name}={}", shell_word(value));
+            }
+        }
+        text
+    }
 }
 
 /// A heading for the whole struct would also apply to the arguments that follow it in a command.

@@ -5,6 +5,9 @@ use std::fs;
 use std::io::{Read, Write};
 use std::process::ExitCode;
 
+use super::colour::Colour;
+use super::hint::Hints;
+use super::table;
 pub use crate::describe;
 use crate::text::{inert, one_line};
 
@@ -15,9 +18,31 @@ pub struct Terminal<'a> {
     pub input: &'a mut dyn Read,
     pub out: &'a mut dyn Write,
     pub err: &'a mut dyn Write,
+    pub tty: Tty,
+    /// All clients of the command report to these.
+    pub hints: Hints,
 }
 
-impl Terminal<'_> {
+/// Which streams a person reads. By default, programs read both.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tty {
+    pub is_out: bool,
+    pub is_err: bool,
+    /// Whether the standard output may have colours.
+    pub has_colour: bool,
+}
+
+impl<'a> Terminal<'a> {
+    /// A terminal whose output programs read.
+    pub fn new(
+        env: BTreeMap<String, String>,
+        input: &'a mut dyn Read,
+        out: &'a mut dyn Write,
+        err: &'a mut dyn Write,
+    ) -> Self {
+        Self { env, input, out, err, tty: Tty::default(), hints: Hints::default() }
+    }
+
     /// Writes a text and a line break to the standard output. A closed output is not an error.
     pub fn line(&mut self, text: impl AsRef<str>) {
         _ = writeln!(self.out, "{}", inert(text.as_ref()));
@@ -26,6 +51,33 @@ impl Terminal<'_> {
     /// Writes an item of a list to the standard output. A line break in it cannot begin another item.
     pub fn item(&mut self, text: impl AsRef<str>) {
         self.line(one_line(text.as_ref()));
+    }
+
+    /// Writes `rows` in columns below their titles. Health has colours where they are allowed.
+    pub fn table(&mut self, titles: &[&str], rows: impl Iterator<Item = Vec<String>>) {
+        let text = table::layout(table::with_titles(titles, rows), self.tty.has_colour);
+        _ = writeln!(self.out, "{text}");
+    }
+
+    /// Like [`item`](Self::item), in a colour where that is allowed.
+    pub fn coloured_item(&mut self, colour: Option<Colour>, text: &str) {
+        match colour.filter(|_| self.tty.has_colour) {
+            Some(colour) => _ = writeln!(self.out, "{}", colour.paint(&one_line(text))),
+            None => self.item(text),
+        }
+    }
+
+    /// Writes what the user can do next to the standard error.
+    pub fn hint(&mut self, text: impl AsRef<str>) {
+        self.note(format!("Hint: {}", one_line(text.as_ref())));
+    }
+
+    /// Writes the error of a command that tries again. The first one of a kind gets its hint.
+    pub fn note_with_hint(&mut self, text: &str) {
+        self.note(text);
+        if let Some(hint) = self.hints.take_for_failure(Some(text)) {
+            self.hint(hint);
+        }
     }
 
     /// Writes a line to the standard error.
@@ -105,8 +157,11 @@ impl Failure {
 
     pub fn report(self, terminal: &mut Terminal<'_>, usage: &str) -> ExitCode {
         let has_message = self.message.is_some();
-        if let Some(message) = self.message {
-            terminal.note(message);
+        match self.message {
+            // Scripts compare the original's words.
+            Some(message) if !terminal.tty.is_err => terminal.note(message),
+            Some(message) => terminal.note(message.replacen(" Consul agent: ", " the agent: ", 1)),
+            None => {}
         }
         match self.usage {
             None => {}

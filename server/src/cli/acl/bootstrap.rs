@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use super::connect;
 use super::kind::TOKEN;
-use super::print::{self, Format};
+use super::print;
 use crate::cli::client::{Reply, RequestError};
+use crate::cli::format::Format;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal, describe};
 
@@ -58,7 +59,7 @@ impl Bootstrap {
             advice = "\nCheck that -data-dir belongs to the server at -http-addr.";
         }
         let token = token.map_err(|error| format!("Failed ACL bootstrapping: {error}{advice}"))?;
-        self.format.print(terminal, &token, &print::object(&TOKEN, &token, false));
+        print::either(&self.format, terminal, &token, &print::object(&TOKEN, &token, false));
         Ok(())
     }
 }

@@ -16,9 +16,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::client::{Client, Reply};
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
-use print::{Format, text};
+use print::text;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Acl {
@@ -90,7 +91,7 @@ impl Explain {
         let on = name.map(|it| format!(" on {it:?}")).unwrap_or_default();
         let details = print::fields(&decision, kind::DECISION, false);
         let pretty = format!("{verdict}: {resource}:{access}{on}\n{}", details.trim_end());
-        self.format.print(terminal, &decision, &pretty);
+        print::either(&self.format, terminal, &decision, &pretty);
         if is_allowed { Ok(()) } else { Err(Failure::silent(2)) }
     }
 }

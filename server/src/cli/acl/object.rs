@@ -7,8 +7,9 @@ use tribune_base::json::items;
 
 use super::connect;
 use super::kind::{Effect, Flag, KINDS, Kind, TOKEN, Verb};
-use super::print::{self, Format, text};
+use super::print::{self, text};
 use crate::cli::client::{Client, Reply};
+use crate::cli::format::Format;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -61,7 +62,7 @@ impl ObjectCommand {
             }
         };
         let show = if self.verb == Verb::List { print::list } else { print::object };
-        self.format.print(terminal, &value, &show(kind, &value, self.is_set("meta")));
+        print::either(&self.format, terminal, &value, &show(kind, &value, self.is_set("meta")));
         Ok(())
     }
 

@@ -1,32 +1,19 @@
 //! Prints the objects of access control like the original does.
 
-use clap::Args;
-use serde::Serialize as _;
-use serde_json::ser::PrettyFormatter;
-use serde_json::{Serializer, Value};
+use serde_json::Value;
 use tribune_base::json;
 use tribune_base::json::items;
 
 use super::kind::{Field, GRANT_LISTS, Kind, POLICY, ROLE, Show};
+use crate::cli::format::{Format, indented};
 use crate::cli::terminal::Terminal;
 
-#[derive(Args, Debug)]
-pub(crate) struct Format {
-    /// The format of the output.
-    #[arg(long, value_name = "format", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
-}
-
-impl Format {
-    pub(super) fn print(&self, terminal: &mut Terminal<'_>, value: &Value, pretty: &str) {
-        if self.format == "json" {
-            let (mut out, formatter) = (Vec::new(), PrettyFormatter::with_indent(b"    "));
-            let written = value.serialize(&mut Serializer::with_formatter(&mut out, formatter));
-            written.expect("a vector takes all bytes");
-            terminal.line(String::from_utf8_lossy(&out));
-        } else if !pretty.is_empty() {
-            terminal.line(pretty);
-        }
+/// Prints `value` as JSON, or else the text for people.
+pub(super) fn either(format: &Format, terminal: &mut Terminal<'_>, value: &Value, pretty: &str) {
+    if format.is_json() {
+        terminal.line(indented(value, b"    "));
+    } else if !pretty.is_empty() {
+        terminal.line(pretty);
     }
 }
 

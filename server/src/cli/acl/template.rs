@@ -4,9 +4,10 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::Value;
 
-use super::print::{self, Format, text};
+use super::print::{self, text};
 use super::{connect, edit, kind, missing};
 use crate::cli::client::Reply;
+use crate::cli::format::Format;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -93,7 +94,7 @@ impl Template {
                 (print::object(&kind::POLICY, &policy, false), policy)
             }
         };
-        shared.format.print(terminal, &value, &pretty);
+        print::either(&shared.format, terminal, &value, &pretty);
         Ok(())
     }
 }

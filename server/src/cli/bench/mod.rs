@@ -20,6 +20,7 @@ use tribune_base::duration;
 use tribune_client::blocking::block_on;
 
 use super::client::Client;
+use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::agent::files::OpenFiles;
@@ -81,9 +82,8 @@ pub(crate) struct Bench {
     /// The number of threads that send requests.
     #[arg(long, value_name = "int", default_value = "1")]
     threads: NonZeroU16,
-    /// The format of the output.
-    #[arg(long, value_name = "format", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
 }
@@ -134,7 +134,7 @@ impl Bench {
             });
             terminal.note(format!("The key prefix, node and service of this run: {}", run.name));
             let (rows, is_complete) = measure(&run, &workloads, terminal).await;
-            terminal.line(if self.format == "json" {
+            terminal.line(if self.format.is_json() {
                 report::json(&rows)
             } else {
                 report::table(&rows)

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use serde_json::json;
 use tokio::time::sleep;
 use tribune_base::duration;
 use tribune_client::ApiClient;
@@ -11,7 +12,7 @@ use tribune_delivery::deployment::Soak;
 use tribune_delivery::report::{self, Instance, Reports, State};
 
 use crate::cli::client::Client;
-use crate::cli::table;
+use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal, Usage};
 
@@ -27,6 +28,8 @@ pub(crate) struct Status {
     /// The fewest instances to wait for.
     #[arg(long, value_name = "number", default_value_t = 1)]
     instances: usize,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     /// The name of the application.
@@ -48,12 +51,22 @@ impl Status {
             block_on(&client.runtime, reports.update(true)).map(Ok)
         };
         let outcome = outcome.map_err(|error| format!("Error reading the reports: {error}"))?;
-        let row = |it: &Instance| {
-            let ((state, reason), index) = (state(it), it.report.index.to_string());
-            [&it.id, state, &index, &it.report.version, reason].map(str::to_owned).to_vec()
-        };
-        let titles = ["Instance", "State", "Index", "Version", "Reason"];
-        terminal.line(table::titled(&titles, reports.all().map(row)));
+        if self.format.is_json() {
+            let instance = |it: &Instance| {
+                let ((state, reason), report) = (state(it), &it.report);
+                json!({ "Instance": it.id, "State": state, "Index": report.index, "Version": report.version, "Reason": reason })
+            };
+            print_json(&Vec::from_iter(reports.all().map(instance)), terminal);
+        } else {
+            let row = |it: &Instance| {
+                let ((state, reason), index) = (state(it), it.report.index.to_string());
+                [&it.id, state, &index, &it.report.version, reason].map(str::to_owned).to_vec()
+            };
+            terminal.table(
+                &["Instance", "State", "Index", "Version", "Reason"],
+                reports.all().map(row),
+            );
+        }
         outcome.map_err(|it| Failure { code: 2, ..it.into() })
     }
 

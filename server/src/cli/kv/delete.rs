@@ -1,10 +1,15 @@
 //! `tribune kv delete`
 
+mod tree;
+
+use std::fmt::Display;
+
 use clap::Args;
 
+use self::tree::Tree;
 use super::put::MISSING_INDEX;
 use super::{key, path};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -14,10 +19,13 @@ pub(crate) struct Delete {
     /// Check-and-set: delete only if the key's ModifyIndex still equals -modify-index.
     #[arg(long)]
     cas: bool,
+    /// List the keys that would be deleted, and delete nothing. The token's permission to delete is not checked.
+    #[arg(long)]
+    dry_run: bool,
     /// The ModifyIndex that -cas expects. Must be greater than 0.
     #[arg(long, default_value_t = 0, value_name = "uint")]
     modify_index: u64,
-    /// Delete all keys that start with the given prefix.
+    /// Delete all keys that start with the given prefix. End a folder with a slash: `app` also matches `apple/`.
     #[arg(long)]
     recurse: bool,
     #[command(flatten)]
@@ -45,30 +53,77 @@ impl Delete {
         if self.cas && self.modify_index == 0 {
             return Err(Failure::new(MISSING_INDEX));
         }
-        let client = Client::new(&self.target, terminal)
+        // An older state would give a wrong count, and undo too much.
+        let client = Client::new(&Target { stale: false, ..self.target.clone() }, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let index = self.modify_index.to_string();
-        let (query, what): (Vec<_>, _) = if self.recurse {
-            (vec![("recurse", "")], "prefix")
-        } else if self.cas {
-            (vec![("cas", index.as_str())], "key")
+        if self.recurse {
+            self.delete_tree(&client, key, terminal)
         } else {
-            (Vec::new(), "key")
-        };
-        let deleted = client.delete(&path(key), &query).and_then(|it| it.applied());
-        match deleted {
-            Err(error) => Err(format!("Error! Did not delete {what} {key}: {error}").into()),
-            Ok(false) if self.cas => {
-                Err(format!("Error! Did not delete key {key}: CAS failed").into())
-            }
-            Ok(_) if self.recurse => {
-                terminal.line(format!("Success! Deleted keys with prefix: {key}"));
-                Ok(())
-            }
-            Ok(_) => {
-                terminal.line(format!("Success! Deleted key: {key}"));
-                Ok(())
-            }
+            self.delete_key(&client, key, terminal)
         }
+    }
+
+    fn delete_key(
+        &self,
+        client: &Client,
+        key: &str,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let failed =
+            |error: &dyn Display| Failure::new(format!("Error! Did not delete key {key}: {error}"));
+        if self.dry_run {
+            let pairs =
+                client.get(&path(key), &[]).and_then(Reply::pairs).map_err(|it| failed(&it))?;
+            match pairs.first() {
+                None => terminal.note("No key has this name."),
+                Some(pair) if self.cas && pair.modify_index != self.modify_index => {
+                    return Err(failed(&"CAS failed"));
+                }
+                Some(pair) => {
+                    terminal.item(&pair.key);
+                    terminal.note("Would delete 1 key.");
+                }
+            }
+            return Ok(());
+        }
+        let index = self.modify_index.to_string();
+        let cas = self.cas.then_some(("cas", index.as_str()));
+        let deleted = client.delete(&path(key), cas.as_slice()).and_then(Reply::applied);
+        if !deleted.map_err(|it| failed(&it))? && self.cas {
+            return Err(failed(&"CAS failed"));
+        }
+        terminal.line(format!("Success! Deleted key: {key}"));
+        Ok(())
+    }
+
+    fn delete_tree(
+        &self,
+        client: &Client,
+        prefix: &str,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let not_deleted =
+            |error: &RequestError| format!("Error! Did not delete prefix {prefix}: {error}");
+        let tree = Tree::read(client, prefix);
+        if self.dry_run {
+            tree.map_err(|it| not_deleted(&it))?.preview(terminal);
+            return Ok(());
+        }
+        if let Err(error) =
+            client.delete(&path(prefix), &[("recurse", "")]).and_then(Reply::applied)
+        {
+            let mut lines = vec![not_deleted(&error)];
+            if let Some(tree) = tree.ok().filter(|_| error.is_transient()) {
+                lines.push("The keys may have been deleted all the same.".to_owned());
+                lines.extend(tree.undo_lines(&self.target));
+            }
+            return Err(lines.join("\n").into());
+        }
+        terminal.line(format!("Success! Deleted keys with prefix: {prefix}"));
+        match tree {
+            Ok(tree) => tree.report(client, &self.target, terminal),
+            Err(error) => terminal.note(format!("The deleted keys could not be counted: {error}")),
+        }
+        Ok(())
     }
 }

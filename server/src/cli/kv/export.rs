@@ -7,9 +7,9 @@ use tribune_api::delivery::is_reserved;
 
 use super::{Entry, Pair, directory, folder, key, list};
 use crate::cli::client::Client;
+use crate::cli::format::indented;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
-use crate::cli::version::indented;
 
 /// Print all keys with a prefix as JSON for `kv import`, or write them as files
 #[derive(Args, Debug)]

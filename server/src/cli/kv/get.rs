@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::{Pair, history, key, read};
 use crate::cli::client::{Client, Reply, RequestError};
+use crate::cli::format::{Format, print_json};
 use crate::cli::table;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -31,6 +32,8 @@ pub(crate) struct Get {
     #[arg(long, default_value = "/", value_name = "string")]
     separator: String,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(value_name = "KEY_OR_PREFIX")]
     args: Vec<String>,
@@ -54,7 +57,11 @@ impl Get {
         let failed = |error| Failure::new(format!("Error querying Consul agent: {error}"));
         if self.keys {
             let keys = self.list_keys(&client, key).map_err(failed)?;
-            keys.iter().for_each(|it| terminal.item(it));
+            self.format.print(terminal, keys, |keys, terminal| {
+                for key in keys {
+                    terminal.item(key);
+                }
+            });
             return Ok(());
         }
         let query: &[_] = if self.recurse { &[("recurse", "")] } else { &[] };
@@ -67,17 +74,16 @@ impl Get {
         let reply = reply.map_err(|error| failed(error.to_string()))?;
         let pairs: Vec<Pair> = found(reply).map_err(failed)?;
         match pairs.as_slice() {
-            [] if !self.recurse => Err(Failure::new(format!("Error! No key exists at: {key}"))),
+            [] if !self.recurse => return Err(format!("Error! No key exists at: {key}").into()),
+            [pair] if !self.recurse && self.format.is_json() => print_json(pair, terminal),
+            pairs if self.format.is_json() => print_json(&pairs, terminal),
             [pair] if !self.recurse && !self.detailed => {
                 _ = terminal.out.write_all(&self.value(pair));
                 terminal.line("");
-                Ok(())
             }
-            pairs => {
-                self.show(pairs, terminal);
-                Ok(())
-            }
+            pairs => self.show(pairs, terminal),
         }
+        Ok(())
     }
 
     fn list_keys(&self, client: &Client, prefix: &str) -> Result<Vec<String>, String> {

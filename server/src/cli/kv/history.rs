@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::Value;
 use tribune_base::time::WallTime;
 use tribune_base::{duration, json};
 use tribune_client::blocking::block_on;
@@ -14,7 +15,7 @@ use tribune_client::hidden::{Hidden, Listed};
 use super::change::Change;
 use super::{key, path};
 use crate::cli::client::{Client, Reply, RequestError};
-use crate::cli::table;
+use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -24,6 +25,8 @@ pub(crate) struct History {
     /// List at most this many versions.
     #[arg(long, value_name = "int")]
     limit: Option<u64>,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     keys: Keys,
 }
@@ -37,6 +40,8 @@ pub(crate) struct Diff {
     /// The later moment. The default is now.
     #[arg(long, value_name = "moment")]
     to: Option<String>,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     keys: Keys,
 }
@@ -91,14 +96,16 @@ impl History {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let limit = self.limit.map(|it| it.to_string());
         let reply = self.keys.request(terminal, "versions", &[("limit", limit)])?;
-        let versions: Vec<Version> = reply.json().map_err(failed)?;
+        let versions: Vec<Version> = reply.clone().json().map_err(failed)?;
         if versions.is_empty() {
             return Err(format!("Error! No versions exist at: {}", self.keys.name()?).into());
         }
-        let heading = ["Index", "Time", "Token", "Address", "Agent", "Key", "Value"];
-        let rows = versions.into_iter().map(Version::row);
-        terminal
-            .line(table::columns([heading.map(str::to_owned).to_vec()].into_iter().chain(rows)));
+        if self.format.is_json() {
+            print_json(&reply.json::<Value>().map_err(failed)?, terminal);
+        } else {
+            let titles = ["Index", "Time", "Token", "Address", "Agent", "Key", "Value"];
+            terminal.table(&titles, versions.into_iter().map(Version::row));
+        }
         Ok(())
     }
 }
@@ -107,8 +114,14 @@ impl Diff {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let from = self.from.as_deref().ok_or_else(|| Failure::new("Error! Missing -from flag"))?;
         let query = [("from", Some(moment(from))), ("to", self.to.as_deref().map(moment))];
-        let (_, differences) = self.keys.differences(terminal, &query)?;
-        differences.iter().for_each(|it| terminal.line(it.unified()));
+        let (reply, differences) = self.keys.differences(terminal, &query)?;
+        if self.format.is_json() {
+            print_json(&reply.json::<Value>().map_err(failed)?, terminal);
+            return Ok(());
+        }
+        for difference in differences {
+            terminal.line(difference.unified());
+        }
         Ok(())
     }
 }
@@ -117,7 +130,8 @@ impl Rollback {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let to = self.to.as_deref().ok_or_else(|| Failure::new("Error! Missing -to flag"))?;
         let to = ("to", Some(moment(to)));
-        let (index, differences) = self.keys.differences(terminal, std::slice::from_ref(&to))?;
+        let (reply, differences) = self.keys.differences(terminal, std::slice::from_ref(&to))?;
+        let index = reply.index.unwrap_or_default();
         if differences.is_empty() {
             terminal.line("Nothing to roll back: the keys are as they were then");
             return Ok(());
@@ -154,10 +168,7 @@ impl Rollback {
                 "Warning: this also changes {folder}/. For one folder, write {prefix}/"
             ));
         }
-        if folders.is_empty()
-            || self.dry_run
-            || !io::stdin().is_terminal()
-            || !io::stderr().is_terminal()
+        if folders.is_empty() || self.dry_run || !io::stdin().is_terminal() || !terminal.tty.is_err
         {
             return Ok(());
         }
@@ -176,12 +187,12 @@ impl Rollback {
 }
 
 impl Keys {
-    /// The differences, with the index of the answer. Fails if there are none only because `-recurse` is missing.
+    /// The answer, and the differences in it. Fails if there are none only because `-recurse` is missing.
     fn differences(
         &self,
         terminal: &Terminal<'_>,
         query: &[(&str, Option<String>)],
-    ) -> Result<(u64, Vec<Change>), Failure> {
+    ) -> Result<(Reply, Vec<Change>), Failure> {
         let (reply, name) = (self.request(terminal, "diff", query)?, self.name()?);
         if !self.recurse && reply.lists_nothing() {
             let client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
@@ -196,7 +207,7 @@ impl Keys {
                 .into());
             }
         }
-        Ok((reply.index.unwrap_or_default(), reply.json().map_err(failed)?))
+        Ok((reply.clone(), reply.json().map_err(failed)?))
     }
 
     fn name(&self) -> Result<&str, Failure> {

@@ -1,9 +1,10 @@
 //! `tribune kv replication`
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::cli::client::Client;
+use crate::cli::format::Format;
 use crate::cli::table;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -12,12 +13,14 @@ use crate::cli::terminal::{Failure, Terminal};
 #[derive(Args, Debug)]
 pub(crate) struct Replication {
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Status {
     enabled: bool,
@@ -25,7 +28,7 @@ struct Status {
     prefixes: Vec<Prefix>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Prefix {
     prefix: String,
@@ -48,17 +51,18 @@ impl Replication {
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let status = client.get(PATH, &[]).and_then(|it| it.json::<Status>());
         let status = status.map_err(|it| Failure::new(format!("Error querying agent: {it}")))?;
-        if !status.enabled {
-            terminal.line("No keys are replicated into this datacenter");
-            return Ok(());
-        }
-        let source = [("Source datacenter:", status.source_datacenter)];
-        terminal.line(table::pairs(&source, 1));
-        terminal.line("");
-        let heading = HEADING.iter().map(|it| (*it).to_owned()).collect();
-        let rows = status.prefixes.into_iter().map(Prefix::row);
-        terminal.line(table::columns(std::iter::once(heading).chain(rows)));
+        self.format.print(terminal, status, Status::print);
         Ok(())
+    }
+}
+
+impl Status {
+    fn print(self, terminal: &mut Terminal<'_>) {
+        if !self.enabled {
+            return terminal.line("No keys are replicated into this datacenter");
+        }
+        terminal.line(table::pairs(&[("Source datacenter:", self.source_datacenter)], 1) + "\n");
+        terminal.table(HEADING, self.prefixes.into_iter().map(Prefix::row));
     }
 }
 

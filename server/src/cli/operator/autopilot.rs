@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tribune_base::json;
 
 use super::super::client::RequestError;
+use super::super::format::Format;
 use super::super::table;
 use super::super::target::Target;
 use super::super::terminal::{Failure, Terminal};
@@ -36,12 +37,14 @@ impl Autopilot {
 #[derive(Args, Debug)]
 pub(crate) struct Health {
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ClusterHealth {
     healthy: bool,
@@ -49,7 +52,7 @@ struct ClusterHealth {
     servers: Vec<ServerHealth>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServerHealth {
     name: String,
@@ -74,14 +77,18 @@ impl Health {
             if complete { Ok(serde_json::from_slice(&reply.body)?) } else { reply.json() }
         });
         let health: ClusterHealth = health.map_err(explain)?;
-        let tolerance = health.failure_tolerance.to_string();
-        let rows = [("Healthy:", health.healthy.to_string()), ("Failure Tolerance:", tolerance)];
-        terminal.line(table::pairs(&rows, 1));
-        terminal.line("");
-        let heading = HEADING.iter().map(|it| (*it).to_owned()).collect();
-        let rows = health.servers.into_iter().map(ServerHealth::row);
-        terminal.line(table::columns(std::iter::once(heading).chain(rows)));
-        if health.healthy { Ok(()) } else { Err(Failure::silent(2)) }
+        let is_healthy = health.healthy;
+        self.format.print(terminal, health, ClusterHealth::print);
+        if is_healthy { Ok(()) } else { Err(Failure::silent(2)) }
+    }
+}
+
+impl ClusterHealth {
+    fn print(self, terminal: &mut Terminal<'_>) {
+        let tolerance = self.failure_tolerance.to_string();
+        let rows = [("Healthy:", self.healthy.to_string()), ("Failure Tolerance:", tolerance)];
+        terminal.line(table::pairs(&rows, 1) + "\n");
+        terminal.table(HEADING, self.servers.into_iter().map(ServerHealth::row));
     }
 }
 

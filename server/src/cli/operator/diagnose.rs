@@ -2,8 +2,11 @@
 
 use clap::Args;
 use serde::Deserialize;
+use tribune_client::command::colour::Colour;
 
 use crate::cli::client::Reply;
+use crate::cli::counted;
+use crate::cli::format::Format;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -13,9 +16,8 @@ pub(crate) struct Diagnose {
     /// Examine the cluster from this agent, and include the problems of its machine.
     #[arg(long, value_name = "name")]
     node: Option<String>,
-    /// The format of the output.
-    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -49,7 +51,7 @@ impl Diagnose {
         let reply = super::connect(&self.target, terminal)?.get("/v1/operator/diagnose", &query);
         let reply = reply.and_then(Reply::ok).map_err(failed)?;
         let diagnosis: Diagnosis = reply.clone().json().map_err(failed)?;
-        if self.format == "json" {
+        if self.format.is_json() {
             terminal.line(String::from_utf8_lossy(&reply.body).trim_end());
         } else {
             diagnosis.print(terminal);
@@ -62,13 +64,18 @@ impl Diagnose {
 impl Diagnosis {
     fn print(&self, terminal: &mut Terminal<'_>) {
         for Finding { severity, kind, problem, advice } in &self.findings {
-            terminal.line(format!("{} {kind}\n  {problem}\n  {advice}\n", severity.to_uppercase()));
+            let title = format!("{} {kind}", severity.to_uppercase());
+            terminal.coloured_item(Colour::of_health(severity), &title);
+            terminal.line(format!("  {problem}\n  {advice}\n"));
         }
-        let found = match self.findings.len() {
+        let notices = self.findings.iter().filter(|it| it.severity == "notice").count();
+        let mut found = match self.findings.len() - notices {
             0 => "no problems".to_owned(),
-            1 => "1 problem".to_owned(),
-            count => format!("{count} problems"),
+            problems => counted(problems, "problem"),
         };
+        if notices != 0 {
+            found += &format!(", and has {}", counted(notices, "notice"));
+        }
         let servers =
             if self.servers.is_empty() { "none".to_owned() } else { self.servers.join(", ") };
         terminal.line(format!("{} found {found}. Servers that answered: {servers}.", self.node));

@@ -1,9 +1,9 @@
 //! `tribune operator raft`: the servers of the Raft configuration.
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::super::table;
+use super::super::format::Format;
 use super::super::target::Target;
 use super::super::terminal::{Failure, Terminal};
 use super::connect;
@@ -30,6 +30,8 @@ impl Raft {
 #[derive(Args, Debug)]
 pub(crate) struct ListPeers {
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -41,7 +43,7 @@ struct Configuration {
     servers: Vec<Peer>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Peer {
     #[serde(rename = "ID")]
@@ -60,9 +62,9 @@ impl ListPeers {
         let configuration: Configuration = servers.map_err(|error| {
             format!("Error getting peers: Failed to retrieve raft configuration: {error}")
         })?;
-        let heading = HEADING.iter().map(|it| (*it).to_owned()).collect();
-        let rows = configuration.servers.into_iter().map(Peer::row);
-        terminal.line(table::columns(std::iter::once(heading).chain(rows)));
+        self.format.print(terminal, configuration.servers, |servers, terminal| {
+            terminal.table(HEADING, servers.into_iter().map(Peer::row));
+        });
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Map, Value};
 use tribune_base::duration;
 
+use super::super::format::{Format, print_json};
 use super::super::target::Target;
 use super::super::terminal::{Failure, Terminal};
 use super::connect;
@@ -11,6 +12,8 @@ use super::connect;
 /// Show the settings of autopilot
 #[derive(Args, Debug)]
 pub(crate) struct GetConfig {
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -20,6 +23,10 @@ pub(crate) struct GetConfig {
 impl GetConfig {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let settings = read(&self.target, terminal)?;
+        if self.format.is_json() {
+            print_json(&settings, terminal);
+            return Ok(());
+        }
         let shown = settings.iter().filter(|(name, _)| !name.ends_with("Index"));
         for (name, value) in shown {
             match value.as_str() {

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tribune_base::time::WallTime;
 
 use crate::cli::authority::Plain;
 use crate::cli::client::Reply;
+use crate::cli::format::{Format, print_json};
 use crate::cli::table;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -17,6 +19,8 @@ pub(crate) struct Tls {
     /// List the servers of all datacenters.
     #[arg(long)]
     wan: bool,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     plain: Plain,
 }
@@ -41,15 +45,19 @@ impl Tls {
         if members.is_empty() {
             return Err(Failure::new("No agent is visible: the token needs node:read."));
         }
+        let lacking = |tag: &str| members.iter().filter(|it| !it.tags.contains_key(tag)).count();
+        let next = STEPS.iter().find(|(tag, _)| 0 < lacking(tag)).map(|(tag, step)| {
+            format!("{step} on {} of {} agents, and reload them", lacking(tag), members.len())
+        });
+        if self.format.is_json() {
+            let agents = Vec::from_iter(members.iter().map(Member::to_json));
+            print_json(&json!({ "Agents": agents, "Next": next }), terminal);
+            return Ok(());
+        }
         let titles = ["Node", "Outgoing", "Incoming", "Roles", "Certificate expires"];
         terminal.line(table::titled(&titles, members.iter().map(Member::row)) + "\n");
-        let lacking = |tag: &str| members.iter().filter(|it| !it.tags.contains_key(tag)).count();
-        terminal.line(match STEPS.iter().find(|(tag, _)| 0 < lacking(tag)) {
-            Some((tag, step)) => format!(
-                "Next: {step} on {} of {} agents, and reload them.",
-                lacking(tag),
-                members.len()
-            ),
+        terminal.line(match next {
+            Some(next) => format!("Next: {next}."),
             None => "All agents require TLS and verify the roles of their peers.".to_owned(),
         });
         Ok(())
@@ -57,6 +65,11 @@ impl Tls {
 }
 
 impl Member {
+    fn to_json(&self) -> Value {
+        let names = ["Node", "Outgoing", "Incoming", "Roles", "CertificateExpires"];
+        names.into_iter().zip(self.row().into_iter().map(|it| (it != "-").then_some(it))).collect()
+    }
+
     fn row(&self) -> Vec<String> {
         let has = |tag| self.tags.contains_key(tag);
         let mode = |tag| match (has(tag), has("use_tls")) {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::cli::client::Reply;
+use crate::cli::format::{Format, print_json};
 use crate::cli::table;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -28,6 +29,8 @@ pub(crate) struct Instances {
     #[arg(long)]
     all_datacenters: bool,
     #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
     target: Target,
 }
 
@@ -37,7 +40,7 @@ struct Report {
     usage: BTreeMap<String, Counts>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Counts {
     services: u64,
@@ -51,6 +54,10 @@ impl Instances {
             return Err(Failure::new("Cannot specify both -billable and -connect flags"));
         }
         let usage = self.fetch(terminal)?;
+        if self.format.is_json() {
+            print_json(&usage, terminal);
+            return Ok(());
+        }
         if !self.connect {
             let total: u64 = usage.values().map(|it| it.billable_service_instances).sum();
             terminal.line(format!("Billable Service Instances Total: {total}"));

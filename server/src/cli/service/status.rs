@@ -9,16 +9,16 @@ use tribune_api::traffic::{Consumers, Refusal, Refusals, period_text};
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::config::open;
+use crate::cli::consumers;
+use crate::cli::format::Format;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
-use crate::cli::{consumers, table};
 
 /// List the services, with the number of their instances that DNS returns
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// The format of the output.
-    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     #[arg(hide = true)]
@@ -31,9 +31,8 @@ pub(crate) struct Show {
     /// Do not ask all agents who uses the service.
     #[arg(long)]
     no_consumers: bool,
-    /// The format of the output.
-    #[arg(long, value_name = "string", default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     #[command(flatten)]
     target: Target,
     /// The name of the service.
@@ -102,12 +101,7 @@ impl List {
         let failed = |error| format!("Error listing the services: {error}");
         let reply =
             read(&client, "/v1/dns/services", terminal).and_then(Reply::ok).map_err(failed)?;
-        let is_filtered = reply.is_filtered;
         let listed: Vec<Summary> = reply.json().map_err(failed)?;
-        // The servers themselves are always a service.
-        if is_filtered || listed.is_empty() {
-            terminal.note("The list has only what this token may read. That needs service:read and node:read.");
-        }
         let mut services: BTreeMap<_, _> =
             listed.into_iter().map(|it| (it.name.to_ascii_lowercase(), it)).collect();
         for refusal in refusals(&client, terminal) {
@@ -116,7 +110,7 @@ impl List {
             service.refused += 1;
             service.reason = Some(Reason::refused(&refusal));
         }
-        if self.format == "json" {
+        if self.format.is_json() {
             terminal.line(format!("{:#}", json!(Vec::from_iter(services.values()))));
             return Ok(());
         }
@@ -125,7 +119,7 @@ impl List {
             [it.name].into_iter().chain(numbers).chain(it.reason.map(|it| it.text)).collect()
         };
         let titles = ["Service", "Instances", "Passing", "In DNS", "First problem"];
-        terminal.line(table::titled(&titles, services.into_values().map(row)));
+        terminal.table(&titles, services.into_values().map(row));
         Ok(())
     }
 }
@@ -149,7 +143,7 @@ impl Show {
                 .note("The service has instances on nodes for which this token lacks node:read.");
         }
         let is_unknown = service.instances.is_empty() && !service.has_hidden_instances;
-        let is_json = self.format == "json";
+        let is_json = self.format.is_json();
         if !is_json && !service.instances.is_empty() {
             service.print(terminal);
         }
@@ -201,10 +195,8 @@ impl Service {
         let noun = if total == 1 { "instance" } else { "instances" };
         terminal.item(format!("{name}: {count} of {total} {noun} in DNS at {}", self.agent));
         let titles = ["ID", "Node", "Address", "Zone", "Status", "In DNS"];
-        terminal.line(format!(
-            "\n{}",
-            table::titled(&titles, self.instances.iter().map(Instance::row))
-        ));
+        terminal.line("");
+        terminal.table(&titles, self.instances.iter().map(Instance::row));
         for Instance { id, node, refusal, .. } in &self.instances {
             if let Some(reason) = refusal {
                 terminal.item(format!("{id} on {node} may be out of date, because the servers refuse its changes: {reason}"));

@@ -43,7 +43,7 @@ impl Agent {
                 Ok(()) if self.interval.is_zero() => return Ok(()),
                 Ok(()) => failures = 0,
                 Err(error) => {
-                    terminal.note(format!("Error saving snapshot: {error}"));
+                    terminal.note_with_hint(&format!("Error saving snapshot: {error}"));
                     failures += 1;
                     if self.interval.is_zero() || failures == self.max_failures {
                         return Err(Failure::silent(1));

@@ -9,15 +9,15 @@ use serde_json::{Value, json};
 use tribune_state::Snapshot;
 
 use super::{load, open};
+use crate::cli::format::Format;
 use crate::cli::table;
 use crate::cli::terminal::{Failure, Terminal};
 
 /// Verify a backup and show what it contains
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
-    /// The format of the output.
-    #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"], value_name = "string")]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     /// Also show the number and the size of the keys in each folder.
     #[arg(long)]
     kvdetails: bool,
@@ -56,7 +56,7 @@ impl Inspect {
             },
         });
         let folders = self.folders(&state);
-        if self.format == "json" {
+        if self.format.is_json() {
             if let Some(folders) = &folders {
                 report["StatsKV"] = json!(folders);
             }

@@ -1,7 +1,8 @@
 //! The commands with which a terminal gets the content of a page.
 //!
-//! Each names the datacenter of the page, because the agent may be in another one. All users get the same HTML, so the
-//! script puts the address of the page into the marked elements.
+//! Each names the datacenter of the page, because the agent may be in another one. Without a leader, it accepts the
+//! last known state, like the page. All users get the same HTML, so the script puts the address of the page into the
+//! marked elements.
 
 use maud::{Markup, html};
 use tribune_base::text::shell_word;
@@ -27,7 +28,8 @@ impl Frame<'_> {
         let line = html! {
             "curl " (options)
             @if self.has_acl { r#"-H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "# }
-            "'" span data-address { "localhost:8500" } (target) (separator) "dc=" (segment(self.datacenter)) "'"
+            "'" span data-address { "localhost:8500" } (target) (separator) "dc=" (segment(self.datacenter))
+            @if self.is_unconfirmed { "&stale" } "'"
         };
         ShellCommand { label: "API", line }
     }
@@ -41,6 +43,7 @@ impl Frame<'_> {
     ) -> ShellCommand {
         let line = html! {
             "tribune " (command) span data-address-flag {}
+            @if self.is_unconfirmed { " -stale" }
             @for (name, value) in [("datacenter", self.datacenter)].iter().chain(flags) {
                 " -" (name) "=" (shell_word(value))
             }

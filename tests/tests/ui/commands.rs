@@ -133,8 +133,8 @@ fn each_command_of_a_page_gets_what_the_page_shows() {
 
 #[test]
 #[ignore = "needs Chromium and its driver: use .ci/run processes"]
-fn the_commands_of_a_secure_datacenter_need_only_the_token() {
-    let all = Datacenter::start_with(Mode::Secure, |it| it.add_argument("-ui"));
+fn the_commands_of_a_secure_datacenter_need_only_the_token_and_no_leader() {
+    let mut all = Datacenter::start_with(Mode::Secure, |it| it.add_argument("-ui"));
     let agent = &all.client;
     agent.run(&["kv", "put", "app/colour", "blue"]);
     let browser = Browser::start(agent, true);
@@ -150,11 +150,23 @@ fn the_commands_of_a_secure_datacenter_need_only_the_token() {
         ("acls/policies/00000000-0000-0000-0000-000000000001", "global-management"),
         ("acls/tokens/00000000-0000-0000-0000-000000000002", "Anonymous"),
     ];
-    for (page, text) in pages {
-        browser.open(&format!("dc1/{page}"));
-        browser.wait_for("main", text);
-        for (line, output) in run_all(&browser, agent) {
-            assert!(output.contains(text), "{page}: {line}\n{output}");
+    let compare = |agent: &Agent, pages: &[(&str, &str)]| {
+        for (page, text) in pages {
+            browser.open(&format!("dc1/{page}"));
+            browser.wait_for("main", text);
+            for (line, output) in run_all(&browser, agent) {
+                assert!(output.contains(text), "{page}: {line}\n{output}");
+            }
         }
+    };
+    compare(agent, &pages);
+
+    let survivor = all.server_of_client();
+    for server in (0..3).filter(|it| *it != survivor) {
+        all.servers[server].kill();
     }
+    eventually("the page says that there is no leader", || {
+        all.client.get("/ui/dc1/nodes").text().contains("data-unconfirmed")
+    });
+    compare(&all.client, &pages[..3]);
 }

@@ -159,12 +159,10 @@ impl Cluster<'_> {
         let frame = &self.frame;
         let diagnosis =
             ShellCommand { label: "Diagnosis", ..frame.cli("operator diagnose", &[], &[]) };
-        if frame.is_unconfirmed {
-            let peers = frame.cli("operator raft list-peers -stale", &[], &[]);
-            return [frame.curl("/v1/operator/raft/configuration?stale"), peers, diagnosis];
-        }
+        // Only a leader knows the state of autopilot.
+        let path = if frame.is_unconfirmed { "raft/configuration" } else { "autopilot/state" };
         [
-            frame.curl("/v1/operator/autopilot/state"),
+            frame.curl(&format!("/v1/operator/{path}")),
             frame.cli("operator raft list-peers", &[], &[]),
             diagnosis,
         ]

@@ -9,6 +9,7 @@ use tribune_base::id::NodeId;
 use tribune_io::gossip::Key;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
+use tribune_local::definition::{ReservedKeys, validate_meta};
 
 use super::address::Addresses;
 use super::host::Host;
@@ -212,12 +213,10 @@ impl Checker<'_> {
             );
             self.report("node_meta", message);
         }
-        for (key, value) in &meta {
-            if let Some(reason) = meta_problem(key, value) {
-                let message = format!(
-                    "node_meta invalid: Couldn't load metadata pair ('{key}', '{value}'): {reason}"
-                );
-                self.report("node_meta", message);
+        // Each pair is checked alone, so that all mistakes are reported at once.
+        for pair in meta.clone() {
+            if let Err(error) = validate_meta(&BTreeMap::from([pair]), ReservedKeys::Refused) {
+                self.report("node_meta", format!("node_meta invalid: {error}"));
             }
         }
         meta
@@ -382,26 +381,7 @@ fn log_level(text: &str) -> Option<LogLevel> {
     })
 }
 
-fn meta_problem(key: &str, value: &str) -> Option<String> {
-    let good = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
-    if key.is_empty() {
-        Some("Key cannot be blank".to_owned())
-    } else if !key.chars().all(good) {
-        Some("Key contains invalid characters (allowed: ASCII letters, digits, - and _)".to_owned())
-    } else if META_KEY_LEN_MAX < key.len() {
-        Some(format!("Key is too long (limit: {META_KEY_LEN_MAX} characters)"))
-    } else if key.starts_with("consul-") {
-        Some("Key prefix 'consul-' is reserved for internal use".to_owned())
-    } else if META_VALUE_LEN_MAX < value.len() {
-        Some(format!("Value is too long (limit: {META_VALUE_LEN_MAX} characters)"))
-    } else {
-        None
-    }
-}
-
 const META_COUNT_MAX: usize = 64;
-const META_KEY_LEN_MAX: usize = 128;
-const META_VALUE_LEN_MAX: usize = 512;
 
 #[cfg(test)]
 mod tests;

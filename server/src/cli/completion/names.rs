@@ -53,12 +53,12 @@ fn try_suggest(root: &Command, words: &[String], terminal: &Terminal<'_>) -> Opt
     let kind = match flag {
         Some(flag) => of_flag(&path.join(" "), flag.trim_start_matches('-')),
         None => of_argument(&path.join(" "), shim::positionals(&translated).len()),
-    };
+    }?;
     // Commands ignore the leading slash of a key.
     let typed =
-        if matches!(kind?, Kind::Key) { typed.strip_prefix('/').unwrap_or(typed) } else { typed };
+        if matches!(kind, Kind::Key) { typed.strip_prefix('/').unwrap_or(typed) } else { typed };
     let client = Client::new(&target(&translated)?, terminal).ok()?;
-    let mut names = fetch(&client, kind?, typed)?;
+    let mut names = fetch(&client, kind, typed)?;
     names.retain(|it| it.starts_with(typed) && !it.contains(is_control_or_bidi));
     let start = &last[..last.len() - typed.len()];
     Some(names.iter().map(|it| format!("{start}{it}")).collect())

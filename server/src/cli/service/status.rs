@@ -9,10 +9,10 @@ use tribune_api::traffic::{Consumers, Refusal, Refusals, period_text};
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::config::open;
-use crate::cli::consumers;
-use crate::cli::format::Format;
+use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
+use crate::cli::{consumers, counted};
 
 /// List the services, with the number of their instances that DNS returns
 #[derive(Args, Debug)]
@@ -111,7 +111,7 @@ impl List {
             service.reason = Some(Reason::refused(&refusal));
         }
         if self.format.is_json() {
-            terminal.line(format!("{:#}", json!(Vec::from_iter(services.values()))));
+            print_json(&Vec::from_iter(services.values()), terminal);
             return Ok(());
         }
         let row = |it: Summary| {
@@ -152,7 +152,7 @@ impl Show {
         if is_json {
             let mut all = json!(service);
             all["UsedBy"] = json!(used_by.as_ref().and_then(|it| it.as_ref().ok()));
-            terminal.line(format!("{all:#}"));
+            print_json(&all, terminal);
         }
         match used_by {
             Some(Err(error)) if is_json || is_unknown => terminal.note(error),
@@ -192,8 +192,8 @@ impl Service {
     fn print(&self, terminal: &mut Terminal<'_>) {
         let count = self.instances.iter().filter(|it| it.reason.is_none()).count();
         let (name, total) = (self.dns_name.as_ref().unwrap_or(&self.name), self.instances.len());
-        let noun = if total == 1 { "instance" } else { "instances" };
-        terminal.item(format!("{name}: {count} of {total} {noun} in DNS at {}", self.agent));
+        let total = counted(total, "instance");
+        terminal.item(format!("{name}: {count} of {total} in DNS at {}", self.agent));
         let titles = ["ID", "Node", "Address", "Zone", "Status", "In DNS"];
         terminal.line("");
         terminal.table(&titles, self.instances.iter().map(Instance::row));

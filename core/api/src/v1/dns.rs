@@ -265,7 +265,7 @@ object! { Reason, it =>
 object! { Row<'_>, it =>
     "ID": it.instance.service.id,
     "Node": it.instance.node.name,
-    "Address": ui::host(&it.instance),
+    "Address": ui::host(it.instance.node, it.instance.service),
     "Port": it.instance.service.port,
     "Zone": it.instance.service.locality().zone,
     "Status": it.status.as_str(),

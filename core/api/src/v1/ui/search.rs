@@ -7,7 +7,7 @@ use tribune_ui::{Links, Section};
 
 use super::folder::find;
 use super::frame::{document, frame};
-use super::service::with_port;
+use super::service::{host, with_port};
 use super::{Place, acl};
 use crate::evaluate::QueryContext;
 use crate::sort;
@@ -55,8 +55,7 @@ fn instances(matches: &dyn Fn(&str) -> bool, links: &Links, cx: &QueryContext<'_
     let mut hits = Vec::new();
     for name in cx.snapshot.service_sizes().map(|it| &**it.0).filter(|it| !matches(it)) {
         for Instance { node, service } in cx.snapshot.service(name).1 {
-            let host = if service.address.is_empty() { &node.address } else { &service.address };
-            let address = with_port(host, service.port);
+            let address = with_port(host(node, service), service.port);
             if !matches(&service.id) && !matches(&address) {
                 continue;
             }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_state::history::HealthChange;
-use tribune_state::{HealthInstance, Status};
+use tribune_state::{HealthInstance, Node, Status};
 use tribune_ui::page::{Instance, Service};
 use tribune_ui::{Counts, Health, List, Section, segment};
 
@@ -128,7 +128,7 @@ pub(super) fn instance<'a>(
         id: &service.id,
         object: object(&node.name, &service.id),
         node: &node.name,
-        address: with_port(host(it), service.port),
+        address: with_port(host(it.node, service), service.port),
         health: instance_health(&it.checks),
         checks: it.checks.len(),
         failing: failing().map(|it| check_row(it, cx)).collect(),
@@ -139,8 +139,8 @@ pub(super) fn instance<'a>(
 }
 
 /// The address of an instance, or else that of its node.
-pub(crate) fn host<'a>(it: &HealthInstance<'a>) -> &'a str {
-    if it.service.address.is_empty() { &it.node.address } else { &it.service.address }
+pub(crate) fn host<'a>(node: &'a Node, service: &'a tribune_state::Service) -> &'a str {
+    if service.address.is_empty() { &node.address } else { &service.address }
 }
 
 pub(super) fn with_port(host: &str, port: i64) -> String {

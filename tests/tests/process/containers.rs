@@ -87,6 +87,26 @@ fn a_container_is_in_dns_while_it_is_healthy_and_a_bad_label_affects_only_its_ow
 
 #[test]
 #[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
+fn the_list_says_that_the_token_hides_a_service() {
+    let acl = r#"-hcl=acl { enabled = true, default_policy = "deny"
+        tokens { initial_management = "root", container_registration = "root", agent_recovery = "own" } }"#;
+    let (engine, mut agent) = (Docker::start(), Agent::prepare(&["-dev", "-containers", acl]));
+    agent.token = Some("root".to_owned());
+    agent.spawn();
+    agent.wait_until_ready();
+    let service = engine.named("service");
+    let web = engine.run("web", &["-p", "80", "-l", &format!("SERVICE_NAME={service}")], &[]);
+    let list = |token| agent.run(&["containers", "-token", token]);
+    eventually("the container is registered", || list("root").contains(&service));
+
+    let hint = format!("{web}: it has a service for which your token lacks service:read");
+    let hidden = list("own");
+    assert!(hidden.contains(&hint) && !hidden.contains(&service), "{hidden}");
+    assert!(!list("root").contains(&hint));
+}
+
+#[test]
+#[ignore = "needs a Docker engine and busybox-static: use .ci/run processes"]
 fn a_docker_check_has_the_exit_code_and_the_output_of_its_program_and_runs_one_at_a_time() {
     let (engine, agent) = (Docker::start(), Agent::start(&["-dev", "-enable-script-checks"]));
     let name = engine.run("app", &["--network=none"], &[]);

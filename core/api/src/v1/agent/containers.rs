@@ -12,16 +12,18 @@ struct Container<'a>(Summary<'a>, Vec<Service<'a>>);
 
 struct Service<'a>(ServiceHealth<'a>);
 
-/// `sees` tells whether the caller may see the service with a name.
 pub(super) fn list(local: &LocalServices, visibility: &Visibility, len_max: usize) -> Json {
     let sees = |name: &str| visibility.permits(Resource::Service, name.as_bytes(), Access::Read);
     let all = local.containers();
     let is_enabled = all.is_some();
     let mut containers = Vec::new();
-    for summary in all.into_iter().flatten() {
+    for mut summary in all.into_iter().flatten() {
         let services = summary.services.iter().filter_map(|it| local.health_of_service(it));
-        let services = services.filter(|it| sees(&it.service.name)).map(Service).collect();
-        containers.push(Container(summary, services));
+        let (seen, hidden): (Vec<_>, Vec<_>) = services.partition(|it| sees(&it.service.name));
+        if !hidden.is_empty() {
+            summary.problems.push("it has a service for which your token lacks service:read");
+        }
+        containers.push(Container(summary, seen.into_iter().map(Service).collect()));
     }
     sort::by_key(&mut containers, |it| it.0.name);
     let error = local.engine_error().unwrap_or_default();

@@ -10,6 +10,8 @@
 //! 2. `RollBack` follows only a failure of the changed keys or an interruption, and restores no keys that are known to
 //!    fail. The caller makes its write depend on the indexes of all keys.
 //! 3. Nothing that the earlier keys have caused keeps a deployment from beginning, or counts against it.
+//! 4. Each application is judged by itself. If a rollback cannot help one, the others are still watched, and a failure of
+//!    theirs restores the earlier keys for all.
 
 mod group;
 #[cfg(test)]
@@ -97,6 +99,8 @@ pub struct Deployment {
     written_at: u64,
     /// The newest key that instances read, if another writer has changed it since.
     later_key: Option<NewestKey>,
+    /// The applications that have failed without a rollback, each with the reason. They are no longer watched.
+    unverified: BTreeMap<String, String>,
     soak: Soak,
     /// The most instances that have been well at once.
     finished_max: usize,
@@ -126,6 +130,7 @@ impl Deployment {
             indexes: BTreeMap::new(),
             written_at,
             later_key: None,
+            unverified: BTreeMap::new(),
             soak: Soak::new(policy.timing.soak, policy.report_expiry),
             finished_max: 0,
             progressed_at: Duration::ZERO,
@@ -155,14 +160,14 @@ impl Deployment {
             return Some(Verdict::Unverified(format!("another writer has changed {keys}")));
         }
         Some(match outcome? {
-            Ok(()) => Verdict::Passed { unhealthy: self.groups.iter().map(Group::unhealthy).sum() },
-            Err(Fault { cause, is_of_changes: true }) => match &self.later_key {
-                Some(NewestKey { key, .. }) => {
-                    Verdict::Unverified(format!("{cause}, but another writer has changed {key}"))
-                }
-                None => self.roll_back(cause),
-            },
-            Err(Fault { cause, is_of_changes: false }) => Verdict::Unverified(cause),
+            Ok(()) if self.unverified.is_empty() => {
+                Verdict::Passed { unhealthy: self.groups.iter().map(Group::unhealthy).sum() }
+            }
+            Ok(()) => {
+                let reasons: Vec<_> = self.unverified.values().map(String::as_str).collect();
+                Verdict::Unverified(format!("{}. The other instances are well", reasons.join("; ")))
+            }
+            Err(fault) => self.verdict_after(&fault),
         })
     }
 
@@ -180,7 +185,7 @@ impl Deployment {
 
     /// The user has cancelled the command.
     pub fn on_interrupt(&self) -> Verdict {
-        self.roll_back("the verification was interrupted".to_owned())
+        self.roll_back("the verification was interrupted".to_owned(), None)
     }
 
     /// What the user should know, since the last call.
@@ -190,7 +195,7 @@ impl Deployment {
 
     /// How far the instances have come.
     pub fn progress(&self) -> String {
-        let mut parts: Vec<_> = self.groups.iter().map(Group::progress).collect();
+        let mut parts: Vec<_> = self.watched().map(Group::progress).collect();
         let time = self.policy.timing.soak + self.policy.report_expiry;
         if self.is_soaking() && !time.is_zero() {
             parts.push(format!("watching for {}", duration::format(time)));
@@ -207,16 +212,21 @@ impl Deployment {
         for (group, statuses) in self.groups.iter_mut().zip(&seen.groups) {
             faults.extend(group.update(statuses, self.policy.timing.grace, now));
         }
+        let is_whole = seen.folder.is_some();
+        faults.retain(|it| {
+            self.is_watched(it.application.as_deref()) && !(is_whole && self.stop_watching(it))
+        });
         if let Some(fault) = Fault::gravest(faults) {
             self.soak.reset();
             return Some(Err(fault));
         }
-        let finished = self.groups.iter().map(Group::finished).sum();
+        let finished = self.watched().map(Group::finished).sum();
         if self.finished_max < finished {
             (self.finished_max, self.progressed_at) = (finished, now);
         }
-        let obstacle = Fault::gravest(self.groups.iter().filter_map(Group::obstacle));
-        let sessions: BTreeSet<_> = self.groups.iter().flat_map(Group::sessions).collect();
+        let obstacle = Fault::gravest(self.watched().filter_map(Group::obstacle));
+        let watched = self.groups.iter().filter(|it| self.is_watched(it.application()));
+        let sessions: BTreeSet<_> = watched.flat_map(Group::sessions).collect();
         if obstacle.is_some() {
             self.soak.reset();
         } else if self.soak.observe(sessions, &seen.leader, now) {
@@ -226,11 +236,51 @@ impl Deployment {
         if self.soak.since().unwrap_or(now) <= self.deadline() {
             return None;
         }
-        let Fault { cause, is_of_changes } = obstacle.unwrap_or_else(|| Fault {
+        let fault = obstacle.unwrap_or_else(|| Fault {
             cause: "instances keep ending".to_owned(),
-            is_of_changes: self.groups.iter().any(Group::has_lost_any),
+            is_of_changes: self.watched().any(Group::has_lost_any),
+            application: None,
         });
-        Some(Err(Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }))
+        Some(Err(Fault { cause: format!("{TIME_UP}: {}", fault.cause), ..fault }))
+    }
+
+    fn watched(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().filter(|it| self.is_watched(it.application()))
+    }
+
+    fn is_watched(&self, application: Option<&str>) -> bool {
+        application.is_none_or(|it| !self.unverified.contains_key(it))
+    }
+
+    /// Goes on without the application of `fault`, if that causes no rollback and others remain. Returns whether it does.
+    fn stop_watching(&mut self, fault: &Fault) -> bool {
+        if let Some(name) = &fault.application
+            && self.watched().any(|it| it.is_other_than(Some(name)))
+            && let Verdict::Unverified(why) = self.verdict_after(fault)
+        {
+            self.unverified.insert(name.clone(), why);
+            return true;
+        }
+        false
+    }
+
+    fn verdict_after(&self, fault: &Fault) -> Verdict {
+        let application = fault.application.as_deref();
+        let cause = match application {
+            Some(name) if self.groups.iter().any(|it| it.is_other_than(application)) => {
+                format!("{name}: {}", fault.cause)
+            }
+            _ => fault.cause.clone(),
+        };
+        if !fault.is_of_changes {
+            return Verdict::Unverified(cause);
+        }
+        match &self.later_key {
+            Some(NewestKey { key, .. }) => {
+                Verdict::Unverified(format!("{cause}, but another writer has changed {key}"))
+            }
+            None => self.roll_back(cause, application),
+        }
     }
 
     /// Instances also read keys outside the directory. After a change of those, a failure may be theirs.
@@ -260,13 +310,14 @@ impl Deployment {
         keys
     }
 
-    fn roll_back(&self, cause: String) -> Verdict {
+    fn roll_back(&self, cause: String, application: Option<&str>) -> Verdict {
         if self.policy.unchanged_since.is_some() {
             return Verdict::Unverified(cause);
         }
-        match self.groups.iter().find_map(Group::objection) {
+        let concerned = || self.groups.iter().filter(|it| !it.is_other_than(application));
+        match concerned().find_map(Group::objection) {
             Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
-            None if self.groups.iter().all(Group::was_well) => Verdict::RollBack(cause),
+            None if concerned().all(Group::was_well) => Verdict::RollBack(cause),
             None => Verdict::RollBack(format!(
                 "{cause}. No instance had passed its trial with the earlier keys either"
             )),

@@ -81,6 +81,8 @@ pub(super) struct Fault {
     pub(super) cause: String,
     /// Whether the changes of this run may have caused it.
     pub(super) is_of_changes: bool,
+    /// The name under which the affected instances report. `None`: they belong to a service, or to any subject.
+    pub(super) application: Option<String>,
 }
 
 #[derive(Debug)]
@@ -243,7 +245,7 @@ impl Group {
         {
             let cause =
                 format!("{id} has been missing or unhealthy for {}", duration::format(grace));
-            faults.push(Fault { cause, is_of_changes: self.has_lost_any });
+            faults.push(self.fault(cause, self.has_lost_any));
         }
         Fault::gravest(faults)
     }
@@ -277,7 +279,7 @@ impl Group {
             Condition::Crashed(_) if earlier.is_none() => {}
             Condition::Failed(why) | Condition::Crashed(why) => {
                 let is_of_changes = record.reads == Reads::Changes;
-                return Some(Fault { cause: format!("{id} has failed: {why}"), is_of_changes });
+                return Some(self.fault(format!("{id} has failed: {why}"), is_of_changes));
             }
             Condition::Unhealthy(_) => self.unhealthy += 1,
             Condition::Well | Condition::Unfinished | Condition::Waiting(_) => {}
@@ -291,7 +293,7 @@ impl Group {
         let Record { reads, has_started } = self.known[&id];
         if !has_started && has_last_report && self.expected.remove(&id) {
             self.warnings
-                .push(format!("{id} has ended before it tried the keys, and does not count"));
+                .push(format!("{id} has ended before it tried the keys, or can no longer report. It does not count"));
             self.earlier.insert(id, Earlier::Failing);
             return;
         }
@@ -306,12 +308,30 @@ impl Group {
             let is_of_changes = self.has_lost_any
                 || self.unfinished.keys().any(|it| self.known[it].reads == Reads::Changes);
             let cause = format!("not all instances of {name} run well on the keys");
-            return Some(Fault { cause, is_of_changes });
+            return Some(self.fault(cause, is_of_changes));
         }
-        (count < self.instances_min).then(|| Fault {
-            cause: format!("{name} has {count} of at least {} instances", self.instances_min),
-            is_of_changes: false,
+        (count < self.instances_min).then(|| {
+            self.fault(
+                format!("{name} has {count} of at least {} instances", self.instances_min),
+                false,
+            )
         })
+    }
+
+    fn fault(&self, cause: String, is_of_changes: bool) -> Fault {
+        Fault { cause, is_of_changes, application: self.application().map(str::to_owned) }
+    }
+
+    pub(super) fn application(&self) -> Option<&str> {
+        match &self.subject {
+            Subject::Application(name) => Some(name),
+            Subject::Service(_) => None,
+        }
+    }
+
+    /// Whether this is an application, and `application` names another one. A service may belong to any.
+    pub(super) fn is_other_than(&self, application: Option<&str>) -> bool {
+        self.application().zip(application).is_some_and(|(own, other)| own != other)
     }
 
     /// Why the earlier keys must not be restored.

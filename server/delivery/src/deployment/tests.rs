@@ -40,21 +40,24 @@ fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
 }
 
 /// The first word has the instances before the write, and each further one those of a second. `?` is an outage.
+/// A slash separates the instances of two applications.
 fn verdict(words: &str, unchanged_since: Option<u64>) -> String {
     let [soak, report_expiry, grace, timeout] = [1, 1, 3, 5].map(Duration::from_secs);
     let timing = Timing { soak, grace, timeout };
     let policy = Policy { timing, report_expiry, instances_min: 1, unchanged_since };
     let reads = if unchanged_since.is_some() { Reads::Unchanged } else { Reads::Changes };
     let (before, after) = words.split_once(' ').unwrap();
-    let subject = Subject::Application("shop".into());
-    let mut deployment = Deployment::new(policy, vec![(subject, statuses(before, reads))]).unwrap();
+    let names = if before.contains('/') { vec!["north", "south"] } else { vec!["shop"] };
+    let subjects = names.into_iter().map(|it| Subject::Application(it.into()));
+    let groups = |word: &str| word.split('/').map(|it| statuses(it, reads)).collect::<Vec<_>>();
+    let mut deployment = Deployment::new(policy, subjects.zip(groups(before)).collect()).unwrap();
     let mut verdict = None;
     for (word, now) in after.split(' ').zip((0..).map(Duration::from_secs)) {
         assert_eq!(verdict, None, "{words}");
         verdict = if word == "?" {
             deployment.on_error(&Failure::Outage("outage".into()), now)
         } else {
-            let (groups, folder) = (vec![statuses(word, reads)], Some(Folder::default()));
+            let (groups, folder) = (groups(word), Some(Folder::default()));
             deployment.observe(&Observation { groups, leader: String::new(), folder }, now)
         };
     }
@@ -110,4 +113,23 @@ fn a_run_without_changes_counts_what_has_failed_since_the_keys_were_written() {
     assert!(late.contains("Unverified(\"b has been missing or unhealthy"), "{late}");
     assert_eq!(verdict("ab- ab- ab- ab-", Some(9)), "Some(Passed { unhealthy: 1 })");
     assert!(verdict("ab ab a a a a", Some(9)).contains("Unverified(\"b has been missing"));
+}
+
+#[test]
+fn an_application_that_was_broken_before_does_not_decide_about_the_others() {
+    for (words, want) in [
+        ("n/s! N!/s!", "RollBack(\"north: n has failed"),
+        ("n/s! N/s! N/s! N!/s!", "RollBack(\"north: n has failed"),
+        (
+            "n/s! N/s! n/s! n/s! n/s!",
+            "Unverified(\"south: s has failed: fatal, but south has failed",
+        ),
+        ("n/_ N!/_", "RollBack(\"north: n has failed"),
+        ("n!/s! N!/s!", "Unverified(\"south: s has failed: fatal, but south has failed"),
+        ("n/s! N/S n/s n/s n/s", "Passed"),
+        ("n/s N/S N/S!", "RollBack(\"south: s has failed"),
+    ] {
+        let verdict = verdict(words, None);
+        assert!(verdict.contains(want), "{words}: {verdict}");
+    }
 }

@@ -76,6 +76,28 @@ fn the_correction_of_a_typo_passes_and_the_typo_is_never_restored() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_tenant_that_was_broken_before_does_not_prevent_the_rollback_for_another() {
+    let shop = Shop::start();
+    let _instances = shop.start_instances("-fall-back");
+    let line = "env -prefix=shop/ -report=south -report-id=s -min-healthy-time=1s -fall-back";
+    shop.place.write("south", r#"[ "$host" = a ] && exec sleep 600"#);
+    let _south = shop.place.spawn_at(&shop.all.client, line, &["sh", "south"]);
+    let south_is = |state: &str| {
+        eventually(state, || shop.all.client.run(&["delivery", "status", "south"]).contains(state));
+    };
+    south_is("applied");
+    shop.place.write("c/host", "b");
+    shop.deploy("10", "").ends(0, "written");
+    south_is("failed");
+    expect_states(&shop.all.client, "applied", 3);
+
+    // The good instances take their time to fail, so the broken one reports first.
+    shop.deploy("3", "-verify=south -verify=shop -grace=1s").ends(2, "Error! shop: i");
+    assert_eq!(shop.get("shop/pool"), "10");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_value_that_kills_instances_after_their_trial_is_rolled_back() {
     let shop = Shop::start();
     let _instances = shop.start_instances("-max-parallel=1 -fall-back");

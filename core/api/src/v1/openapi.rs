@@ -1,7 +1,7 @@
 //! `/v1/openapi`: the OpenAPI description of the HTTP API.
 //!
 //! Each endpoint has one or more operations in `openapi/operations.txt`, and tests fail if the two lists differ.
-//! That file and the two beside it begin with their format. As text, they cost no compile time.
+//! That file and those beside it begin with their format. As text, they cost no compile time.
 
 mod schema;
 

@@ -6,4 +6,5 @@
 mod golden;
 mod openapi;
 mod properties;
+mod reference;
 mod server;

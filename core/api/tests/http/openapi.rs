@@ -1,4 +1,4 @@
-//! Compares the OpenAPI description with the router, and writes the book's HTTP reference from it.
+//! Compares the OpenAPI description with the router and with the decoder of definitions.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -45,142 +45,62 @@ fn references_and_components_match() {
 }
 
 #[test]
-fn the_reference_in_the_book_is_current() {
-    tribune_golden::check("../../docs/reference/http.md", &page(&openapi::document()));
-}
-
-fn page(document: &Value) -> String {
-    let components = &document["components"];
-    let mut page =
-        format!("# HTTP API\n\n{INTRODUCTION}\n\n{}\n", text(&document["info"]["description"]));
-    page += "\n## Common parameters\n";
-    page += &table("Parameter", entries(&components["parameters"]).map(|it| parameter(it.1)));
-    page += "\n## Common errors\n";
-    let responses = operations(document).flat_map(|it| entries(&it.2["responses"]));
-    let errors =
-        responses.filter_map(|it| Some(response((it.0, &components["responses"][target(it.1)?]))));
-    page += &table("Status", errors.collect::<BTreeSet<_>>().into_iter());
-    let mut tags = BTreeSet::new();
-    for (method, path, it) in operations(document) {
-        if tags.insert(text(&it["tags"][0])) {
-            page += &format!("\n## /v1/{}\n", text(&it["tags"][0]));
+fn every_field_has_a_meaning_or_its_object_says_that_it_is_only_stored() {
+    let document = openapi::document();
+    for (name, object) in entries(&document["components"]["schemas"]) {
+        let description = text(&object["description"]);
+        if description.ends_with("only stored.") {
+            continue;
         }
-        page += &format!("\n### `{method} {path}`\n\n{}", operation(it));
-    }
-    page += "\n## Objects\n";
-    for (name, it) in entries(&components["schemas"]) {
-        page += &format!("\n### {name}\n\n{}\n", text(&it["description"]));
-        if it["oneOf"].is_array() {
-            page += &format!("It is {}.\n", kind(it));
-        }
-        page += &table("Field", fields("", it).into_iter());
-    }
-    page
-}
-
-fn operation(it: &Value) -> String {
-    let mut section = format!("{}\n", text(&it["summary"]));
-    if let Some(body) = it.get("requestBody") {
-        let optional = if body["required"] == true { "" } else { " (optional)" };
-        section += &format!("Body: {}{optional}.\n", content(body));
-    }
-    let common: Vec<_> = items(&it["parameters"]).filter_map(target).collect();
-    if !common.is_empty() {
-        section += &format!("Common parameters: `{}`.\n", common.join("`, `"));
-    }
-    let headers: Vec<_> = entries(&it["responses"]["200"]["headers"]).map(|it| &**it.0).collect();
-    if !headers.is_empty() {
-        section += &format!("Response headers: `{}`.\n", headers.join("`, `"));
-    }
-    let parameters = items(&it["parameters"]).filter(|it| target(it).is_none());
-    let responses = entries(&it["responses"]).filter(|it| target(it.1).is_none());
-    section
-        + &table("Parameter", parameters.map(parameter))
-        + &table("Status", responses.map(response))
-}
-
-/// The rows for the fields of an object, and for those of the unnamed objects in it.
-fn fields(prefix: &str, object: &Value) -> Vec<String> {
-    let mut rows = Vec::new();
-    for (name, it) in entries(&object["properties"]) {
-        let is_required = items(&object["required"]).any(|it| it == name);
-        rows.push(row(&format!("{prefix}{name}"), is_required, &kind(it), it));
-        for (step, inner) in [("", it), ("[]", &it["items"]), (".*", &it["additionalProperties"])] {
-            rows.extend(fields(&format!("{prefix}{name}{step}."), inner));
+        for (field, it) in entries(&object["properties"]) {
+            assert!(text(&it["description"]).ends_with('.'), "{name}.{field} has no meaning");
         }
     }
-    rows
 }
 
-fn parameter(it: &Value) -> String {
-    row(text(&it["name"]), it["required"] == true, &kind(&it["schema"]), it)
-}
-
-fn response((status, it): (&String, &Value)) -> String {
-    row(status, false, &content(it), it)
-}
-
-fn row(name: &str, is_required: bool, kind: &str, it: &Value) -> String {
-    let required = if is_required { " (required)" } else { "" };
-    format!("| `{name}`{required} | {kind} | {} |\n", text(&it["description"]))
-}
-
-fn table(title: &str, rows: impl Iterator<Item = String>) -> String {
-    let rows: String = rows.collect();
-    if rows.is_empty() {
-        rows
-    } else {
-        format!("\n| {title} | Type | Meaning |\n|---|---|---|\n{rows}")
+#[test]
+fn every_field_that_a_definition_accepts_is_described() {
+    // Other names for `Args` and for the only namespace, and a field of the agent's own files.
+    let private = ["scriptargs", "namespace", "partition", "issidecar"];
+    let document = openapi::document();
+    let schemas = &document["components"]["schemas"];
+    let arm = Regex::new(r#"(?m)^ +((?:"\w+"(?: \| )?)+) (?:if .*)?=>"#).unwrap();
+    let cases = [
+        ("definition.rs", &["ServiceDefinition", "ServiceAddress", "Weights"][..]),
+        ("definition/check.rs", &["CheckDefinition"]),
+    ];
+    for (file, objects) in cases {
+        let code = source(&Path::new("../local/src").join(file));
+        let arms: Vec<_> = arm.captures_iter(&code).map(|it| it[1].replace('"', "")).collect();
+        let accepted = arms.iter().flat_map(|it| it.split(" | "));
+        let accepted: BTreeSet<_> =
+            accepted.filter(|it| !private.contains(it)).map(str::to_owned).collect();
+        let described = objects.iter().flat_map(|it| entries(&schemas[it]["properties"]));
+        assert_eq!(accepted, described.map(|it| it.0.to_lowercase()).collect(), "{file}");
     }
-}
-
-fn content(it: &Value) -> String {
-    let kinds = entries(&it["content"]).map(|(media, it)| match media.as_str() {
-        "application/json" => kind(&it["schema"]),
-        _ => format!("`{media}`"),
-    });
-    either(kinds).unwrap_or_else(|| "empty".to_owned())
-}
-
-fn kind(it: &Value) -> String {
-    let variants =
-        ["allOf", "anyOf", "oneOf"].into_iter().flat_map(|key| items(&it[key])).map(kind);
-    let values = items(&it["enum"]).map(|it| format!("`{it}`").replace('"', ""));
-    let name = either(variants.chain(values))
-        .or_else(|| target(it).map(|name| format!("[{name}](#{})", name.to_lowercase())))
-        .or_else(|| it.get("items").map(|it| format!("list of {}", kind(it))))
-        .or_else(|| it.get("additionalProperties").map(|it| format!("map of {}", kind(it))))
-        .or_else(|| it.get("pattern").map(|_| "duration".to_owned()))
-        .or_else(|| it["format"].as_str().map(|it| it.replace("byte", "Base64")))
-        .unwrap_or_else(|| it["type"].as_str().unwrap_or("any").to_owned());
-    if it["nullable"] == true { name + ", or null" } else { name }
-}
-
-fn either(names: impl Iterator<Item = String>) -> Option<String> {
-    names.reduce(|all, it| format!("{all} or {it}"))
 }
 
 /// The method, the path and the description of each operation.
-fn operations(document: &Value) -> impl Iterator<Item = (String, &str, &Value)> {
+pub(crate) fn operations(document: &Value) -> impl Iterator<Item = (String, &str, &Value)> {
     entries(&document["paths"]).flat_map(|(path, methods)| {
         entries(methods).map(|(method, it)| (method.to_uppercase(), path.as_str(), it))
     })
 }
 
 /// The name of the component that `it` refers to.
-fn target(it: &Value) -> Option<&str> {
+pub(crate) fn target(it: &Value) -> Option<&str> {
     it["$ref"].as_str()?.rsplit('/').next()
 }
 
-fn entries(it: &Value) -> impl Iterator<Item = (&String, &Value)> {
+pub(crate) fn entries(it: &Value) -> impl Iterator<Item = (&String, &Value)> {
     it.as_object().into_iter().flatten()
 }
 
-fn items(it: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(it: &Value) -> impl Iterator<Item = &Value> {
     it.as_array().into_iter().flatten()
 }
 
-fn text(it: &Value) -> &str {
+pub(crate) fn text(it: &Value) -> &str {
     it.as_str().unwrap_or_default()
 }
 
@@ -193,7 +113,3 @@ fn source(path: &Path) -> String {
         Err(_) => fs::read_to_string(path).unwrap(),
     }
 }
-
-const INTRODUCTION: &str = "\
-A test writes this page from the [OpenAPI description](../openapi.md). Send a token in the header
-`X-Consul-Token` or as a bearer token; another page has [the permissions of each endpoint](../permissions.md).";

@@ -1,4 +1,4 @@
-//! JSON schemas, from `schemas.txt` and from the shapes that check configuration entries.
+//! JSON schemas, from `schemas.txt`, and from the shapes that check configuration entries with `meanings.txt`.
 
 use serde_json::{Value, json};
 use tribune_local::definition::Shape;
@@ -16,18 +16,55 @@ pub(super) fn all() -> Value {
         add_fields(&mut all[name], &stanza[1..]);
     }
     all["Proxy"] = of_shape(PROXY);
-    all["Proxy"]["description"] = "The settings of a proxy of the service mesh.".into();
     let mut entries = Vec::new();
     for (kind, shape) in kind::ALL {
         let name: String = kind.split('-').map(|it| it[..1].to_uppercase() + &it[1..]).collect();
         let mut it = of_shape(*shape);
-        it["description"] = "A kind of configuration entry.".into();
-        add_fields(&mut it, &[&format!("Kind! ({kind})"), "CreateIndex,ModifyIndex uint"]);
+        let kind_field = format!("Kind! ({kind}) The kind of the entry.");
+        add_fields(&mut it, &[&kind_field, "CreateIndex,ModifyIndex uint"]);
         all[&name] = it;
         entries.push(of(&name));
     }
     all["ConfigEntry"] = json!({ "description": "A configuration entry.", "oneOf": entries });
+    add_meanings(&mut all);
     all
+}
+
+fn add_meanings(all: &mut Value) {
+    for stanza in stanzas(include_str!("meanings.txt")) {
+        let [name, description] = words(stanza[0]);
+        if name == "*" {
+            add_shared_meanings(all, &stanza[1..]);
+            continue;
+        }
+        all[name]["description"] = description.into();
+        for line in &stanza[1..] {
+            let [path, meaning] = words(line);
+            let field = all[name].pointer_mut(&pointer(path));
+            field.unwrap_or_else(|| panic!("{name} lacks {path}"))["description"] = meaning.into();
+        }
+    }
+}
+
+fn add_shared_meanings(all: &mut Value, lines: &[&str]) {
+    for object in all.as_object_mut().into_iter().flat_map(|it| it.values_mut()) {
+        for line in lines {
+            let [path, meaning] = words(line);
+            if let Some(Value::Object(field)) = object.pointer_mut(&pointer(path)) {
+                field.entry("description").or_insert_with(|| meaning.into());
+            }
+        }
+    }
+}
+
+/// The JSON pointer to the schema of a field, from its path in `meanings.txt`.
+fn pointer(path: &str) -> String {
+    let step = |name| match name {
+        "[]" => "/items".to_owned(),
+        "*" => "/additionalProperties".to_owned(),
+        _ => format!("/properties/{name}"),
+    };
+    path.split('.').map(step).collect()
 }
 
 /// The schema of a type in the notation of `schemas.txt`.

@@ -25,7 +25,7 @@ impl Docker {
         let context = this.dir().join("busybox");
         fs::create_dir_all(context.join("bin")).expect("the directory is writable");
         fs::copy("/bin/busybox", context.join("bin/busybox")).expect("busybox-static is installed");
-        for program in ["httpd", "nslookup", "rm", "sh", "sleep", "test", "touch"] {
+        for program in ["httpd", "nslookup", "rm", "sh", "sleep", "test", "touch", "wget"] {
             std::os::unix::fs::symlink("busybox", context.join("bin").join(program))
                 .expect("a link");
         }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod example;
 mod link;
 mod page;
 mod shell;
@@ -15,6 +16,8 @@ fn main() {
     let mut arguments = Arguments::from_args();
     let mut tests = vec![
         test("skipped_blocks_are_counted", check_skipped),
+        test("readers_see_no_loop_that_waits", check_waiting),
+        test("only_ids_times_and_marked_parts_of_an_output_may_differ", example::check_comparison),
         slow_test(&arguments, "all_links_have_a_target", link::check_all),
     ];
     for page in Page::all() {
@@ -54,4 +57,13 @@ fn check_skipped() {
     let found = format!("{} blocks of commands do not run:\n\n{}", lines.len(), lines.concat());
     let path = root().join("tests/tests/readme/skipped.txt");
     tribune_golden::check(path, &found);
+}
+
+fn check_waiting() {
+    for page in Page::all() {
+        for commands in page.blocks().iter().flat_map(Block::visible_commands) {
+            let waits = commands.contains("until ") || commands.contains("do sleep");
+            assert!(!waits, "{}: hide this as in docs/writing.md:\n{commands}", page.path);
+        }
+    }
 }

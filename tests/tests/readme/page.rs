@@ -5,6 +5,8 @@ use std::fs;
 use tribune_tests::agent::root;
 use tribune_tests::files::files_below;
 
+use crate::example::Example;
+
 pub(crate) struct Page {
     /// Relative to the root of the repository.
     pub(crate) path: String,
@@ -13,10 +15,18 @@ pub(crate) struct Page {
 
 pub(crate) enum Block {
     Commands(String),
+    /// Commands in a comment, which wait or assert.
+    Hidden(String),
     /// Commands that start an agent, and continue during the next blocks.
     Background(String),
+    Console(Vec<Example>),
     /// The reason why these commands cannot run in a test.
     Skipped(String),
+    /// A file that the reader saves.
+    File {
+        path: String,
+        text: String,
+    },
     Configuration(String),
     Shown,
 }
@@ -35,13 +45,21 @@ impl Page {
     /// Panics at a block that might hide untested commands.
     pub(crate) fn blocks(&self) -> Vec<Block> {
         let unmarked = |code| panic!("{}: mark this as in docs/writing.md:\n{code}", self.path);
-        for prose in self.pieces().step_by(2) {
-            if let Some(at) = OTHER_BLOCKS.iter().find_map(|it| prose.find(it)) {
-                unmarked(&prose[at..]);
+        let mut blocks = Vec::new();
+        for (number, piece) in self.pieces().enumerate() {
+            if number % 2 == 1 {
+                blocks.push(Block::parse(piece).unwrap_or_else(|| unmarked(piece)));
+                continue;
+            }
+            if let Some(at) = OTHER_BLOCKS.iter().find_map(|it| piece.find(it)) {
+                unmarked(&piece[at..]);
+            }
+            for comment in piece.split("<!-- test").skip(1) {
+                let hidden = comment.split_once("-->").map(|it| Block::Hidden(it.0.to_owned()));
+                blocks.push(hidden.unwrap_or_else(|| unmarked(comment)));
             }
         }
-        let blocks = self.pieces().skip(1).step_by(2);
-        blocks.map(|it| Block::parse(it).unwrap_or_else(|| unmarked(it))).collect()
+        blocks
     }
 
     /// Returns the targets of links and pictures.
@@ -59,21 +77,39 @@ impl Page {
 impl Block {
     fn parse(block: &str) -> Option<Self> {
         let (mark, code) = block.split_once('\n')?;
+        let (language, options) = mark.split_once(' ').unwrap_or((mark, ""));
         let code = format!("{code}\n");
+        if let Some(path) = options.strip_prefix("file=") {
+            return Some(Self::File { path: path.to_owned(), text: code });
+        }
+        if let Some(reason) = options.strip_prefix("skip (").and_then(|it| it.strip_suffix(')')) {
+            return (!reason.is_empty()).then(|| Self::Skipped(reason.to_owned()));
+        }
         let is_command = |line: &str| {
             ["tribune ", "curl ", "cargo ", "$ "].iter().any(|it| line.starts_with(it))
         };
-        match mark {
-            "sh" => Some(Self::Commands(code)),
-            "sh background" => Some(Self::Background(code)),
-            "hcl" => Some(Self::Configuration(code)),
-            "text" | "json" | "yaml" | "ini" | "go" if !code.lines().any(is_command) => {
-                Some(Self::Shown)
+        match (language, options) {
+            ("sh", "") => Some(Self::Commands(code)),
+            ("sh", "background") => Some(Self::Background(code)),
+            ("console", _) => Example::parse_all(options, &code).map(Self::Console),
+            ("hcl", "") => Some(Self::Configuration(code)),
+            ("text" | "json" | "yaml" | "ini" | "go" | "python", "") => {
+                (!code.lines().any(is_command)).then_some(Self::Shown)
             }
-            _ => {
-                let reason = mark.strip_prefix("sh skip (")?.strip_suffix(')')?;
-                (!reason.is_empty()).then(|| Self::Skipped(reason.to_owned()))
-            }
+            _ => None,
+        }
+    }
+
+    /// The commands that a reader sees and a test runs.
+    pub(crate) fn visible_commands(&self) -> Vec<&str> {
+        match self {
+            Self::Commands(it) | Self::Background(it) => vec![it],
+            Self::Console(examples) => examples.iter().map(|it| it.command.as_str()).collect(),
+            Self::Hidden(_)
+            | Self::Skipped(_)
+            | Self::File { .. }
+            | Self::Configuration(_)
+            | Self::Shown => Vec::new(),
         }
     }
 }

@@ -9,6 +9,7 @@ mod backups;
 #[path = "../ui/browser.rs"]
 mod browser;
 mod generated;
+mod go;
 mod nomad;
 mod openfeature;
 mod opentofu;

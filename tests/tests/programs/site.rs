@@ -9,7 +9,7 @@ use serde_json::Value;
 use tribune_tests::agent::{Agent, Response, scratch, target};
 use tribune_tests::child::clean_command;
 use tribune_tests::dns;
-use tribune_tests::secure::Founder;
+use tribune_tests::secure::{self, Founder};
 
 /// A server, a client agent, and the directory in which programs run.
 pub(crate) struct Site {
@@ -33,6 +33,16 @@ impl Site {
         );
         site.call("PUT", "/v1/agent/token/dns", &format!(r#"{{"Token":"{token}"}}"#));
         site
+    }
+
+    /// Starts another client agent, which serves HTTPS.
+    pub(crate) fn join_with_https(&self, name: &str) -> Agent {
+        let mut agent = secure::prepare(name, &[&self.founder.join[0], &self.founder.join[1]]);
+        agent.arguments.retain(|it| !it.starts_with("-https-port"));
+        agent.use_https();
+        agent.spawn();
+        self.founder.wait_for(&agent);
+        agent
     }
 
     /// Sends a request with the management token to the client agent, which must accept it.

@@ -2,7 +2,6 @@
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
-use tribune_tests::secure;
 use tribune_tests::web::Web;
 
 use crate::sandbox;
@@ -40,11 +39,7 @@ fn requests_reach_an_instance_until_it_is_removed() {
 #[ignore = "needs Traefik: use tests/run-programs"]
 fn the_routes_follow_500_services_over_https() {
     sandbox::run("traefik::the_routes_follow_500_services_over_https", |site| {
-        let mut agent = secure::prepare("c2", &[&site.founder.join[0], &site.founder.join[1]]);
-        agent.arguments.retain(|it| !it.starts_with("-https-port"));
-        agent.use_https();
-        agent.spawn();
-        site.founder.wait_for(&agent);
+        let agent = site.join_with_https("c2");
         site.write("traefik.toml", &configuration(site, &agent));
         let (_traefik, web) = (site.spawn("traefik --configFile=traefik.toml"), Web::start());
         for version in ["v1", "v2"] {

@@ -1,0 +1,11 @@
+# The settings that all machines share. Put those of your cluster into another file in this directory.
+
+data_dir = "/var/lib/tribune"
+
+# Podman's networks have private addresses too, so take the interface of the default route.
+bind_addr = "{{ GetDefaultInterfaces | include \"type\" \"IPv4\" | limit 1 | attr \"address\" }}"
+
+containers {
+  enabled  = true
+  endpoint = "/run/podman/podman.sock"
+}

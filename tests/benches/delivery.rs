@@ -1,4 +1,4 @@
-//! Measures `tribune template` and feature flags at a client agent. `docs/performance.md` has the results.
+//! Measures `tribune template` and feature flags at a client agent. `docs/benchmarks.md` has the command.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
 //! Measures how soon a change passes a reverse proxy in front of the client agent of a secure datacenter.
-//! `docs/performance.md` has the results.
+//! `docs/benchmarks.md` has the command.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
-//! Measures how soon a secure datacenter with the default timeouts recovers from a network gap, and from the loss of a
-//! server. It needs root. `TRIBUNE_BINARY` selects another release.
+//! Measures how soon a secure datacenter with the default timeouts recovers from the failure of its leader, from a
+//! network gap, and from the loss of a server. It needs root. `TRIBUNE_BINARY` selects another release.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -11,6 +11,9 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::network::Network;
 
 fn main() {
+    for fault in [Fault::Stop, Fault::Kill, Fault::Disconnect, Fault::Freeze] {
+        report(&format!("a write after the leader's fault {fault:?}"), fail_over(fault));
+    }
     scope(|scope| {
         for length in [1, 3, 5, 12, 40] {
             scope.spawn(move || report(&format!("a write after a gap of {length} s"), gap(length)));
@@ -43,6 +46,35 @@ fn time_until(mut condition: impl FnMut() -> bool) -> Duration {
         sleep(Duration::from_millis(20));
     }
     start.elapsed()
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Stop,
+    Kill,
+    Disconnect,
+    Freeze,
+}
+
+/// The time from a fault of the leader until the first write that another leader acknowledges.
+fn fail_over(fault: Fault) -> [Duration; ROUNDS] {
+    std::array::from_fn(|_| {
+        let network = Network::create(4);
+        let all = Datacenter::start_at(Mode::Secure, &network.places, use_defaults);
+        let follower = &all.servers[all.put_client_at_follower()];
+        sleep(Duration::from_secs(2));
+        let (leader, old) = (all.leader(), follower.get("/v1/status/leader").json());
+        match fault {
+            Fault::Stop => all.servers[leader].signal("TERM"),
+            Fault::Kill => all.servers[leader].signal("KILL"),
+            Fault::Disconnect => network.isolate(leader),
+            Fault::Freeze => all.servers[leader].signal("STOP"),
+        }
+        time_until(|| {
+            all.client.put("/v1/kv/a", "").status == 200
+                && follower.get("/v1/status/leader").json() != old
+        })
+    })
 }
 
 /// Drops all packets between the agents for so many seconds.

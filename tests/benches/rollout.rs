@@ -1,4 +1,4 @@
-//! Measures `tribune kv apply` and rolling changes in a secure datacenter. `docs/performance.md` has the results.
+//! Measures `tribune kv apply` and rolling changes in a secure datacenter. `docs/benchmarks.md` has the command.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! Measures what a question to a large fleet costs the servers. `docs/performance.md` has the results.
+//! Measures what a question to a large fleet costs the servers. `docs/benchmarks.md` has the command.
 //!
 //! Three real servers require TLS. This process plays the client agents: it announces them by gossip, each with a loopback
 //! address of its own, and answers for all of them with the real tables. It listens on all addresses of the machine.

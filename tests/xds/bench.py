@@ -1,4 +1,4 @@
-"""Measures xDS at a client agent of three secure servers. docs/performance.md has the command and the results.
+"""Measures xDS at a client agent of three secure servers. docs/benchmarks.md has the command.
 
 The streams are made with grpcio, each on a connection of its own. They ask only for endpoints, as Envoy does."""
 

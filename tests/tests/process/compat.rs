@@ -1,5 +1,5 @@
 //! Compares Tribune's answers with those that Consul gave to the vectors in `tests/vectors`, and both with the
-//! OpenAPI description. `docs/differences.md` lists the permitted differences.
+//! OpenAPI description. `docs/vectors.md` lists the permitted differences.
 
 mod description;
 mod normal;
@@ -136,4 +136,4 @@ impl Comparison {
     }
 }
 
-const PAGE: &str = "docs/differences.md";
+const PAGE: &str = "docs/vectors.md";

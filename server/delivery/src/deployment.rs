@@ -220,7 +220,7 @@ impl Deployment {
             self.soak.reset();
             return Some(Err(fault));
         }
-        let finished = self.watched().map(Group::finished).sum();
+        let finished = self.groups.iter().map(Group::finished).sum();
         if self.finished_max < finished {
             (self.finished_max, self.progressed_at) = (finished, now);
         }

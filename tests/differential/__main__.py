@@ -82,7 +82,7 @@ def main() -> int:
         "--replay", type=Path, help="a file with the lines of a printed sequence, instead of seeds"
     )
     options = parser.parse_args()
-    exceptions.require_entries(Path(__file__).parents[2] / "docs/differences.md")
+    exceptions.require_entries(Path(__file__).parents[2] / "docs")
 
     seeds = range(options.first, options.first + options.seeds)
     with running([options.consul, options.tribune], options.kind == "tokens") as clusters:

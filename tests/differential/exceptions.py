@@ -1,4 +1,4 @@
-"""What the comparison ignores. Each exception has the name of its entry in docs/differences.md."""
+"""What the comparison ignores. Each exception names its row in differences.md or vectors.md."""
 
 import json
 import re
@@ -25,11 +25,11 @@ def omits(entry: str) -> Callable[[Omission], None]:
     return lambda it: OMISSIONS.append((entry, it))
 
 
-def require_entries(page: Path) -> None:
-    text = page.read_text()
+def require_entries(book: Path) -> None:
+    text = "".join((book / page).read_text() for page in ("differences.md", "vectors.md"))
     for entry, _ in [*REWRITES, *OMISSIONS]:
         if f"\n| {entry} |" not in text:
-            raise LookupError(f"{page} has no entry for the exception {entry!r}")
+            raise LookupError(f"{book} has no entry for the exception {entry!r}")
 
 
 def leaves_out(step: Step, consul: Cluster) -> bool:

@@ -5,12 +5,12 @@ use std::process::Command;
 use std::{env, fs};
 
 use serde_json::json;
-use tribune_tests::agent::{Agent, binary, eventually, root, scratch};
+use tribune_tests::agent::{Agent, binary, eventually, scratch};
 use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
 
 use crate::sandbox;
-use crate::site::{Daemon, installed, output, program};
+use crate::site::{Daemon, code_block, installed, output, program};
 
 #[test]
 #[ignore = "needs age, rclone and SeaweedFS: use tests/run-programs"]
@@ -90,13 +90,8 @@ fn folder(name: &str) -> PathBuf {
 
 /// The code block of the page that contains `text`.
 fn block(text: &str) -> String {
-    let page = fs::read_to_string(root().join("docs/offsite-backups.md")).unwrap();
-    let block = page.split("```").skip(1).step_by(2).find(|it| it.contains(text)).unwrap();
-    let code = block
-        .split_once('\n')
-        .unwrap()
-        .1
-        .replace("https://s3.example.com", "http://127.0.0.1:8333");
+    let code = code_block("docs/offsite-backups.md", text);
+    let code = code.replace("https://s3.example.com", "http://127.0.0.1:8333");
     code.replace("/etc/tribune-backup", folder("etc").to_str().unwrap())
 }
 

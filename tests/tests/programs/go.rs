@@ -2,25 +2,23 @@
 
 use std::fs;
 
-use tribune_tests::agent::{eventually, root, scratch};
+use tribune_tests::agent::{eventually, scratch};
 use tribune_tests::child::clean_command;
 
 use crate::sandbox;
-use crate::site::{Daemon, installed, output, program};
+use crate::site::{Daemon, code_block, installed, output, program};
 
 #[test]
 #[ignore = "needs Go and its Consul client: use tests/run-programs"]
 fn the_example_registers_discovers_and_watches_over_https() {
     sandbox::run("go::the_example_registers_discovers_and_watches_over_https", |site| {
-        let page = fs::read_to_string(root().join("docs/applications.md")).unwrap();
-        site.write("main.go", between(&page, "```go file=main.go\n", "```"));
+        site.write("main.go", &code_block(PAGE, "file=main.go"));
         let mut build = site.command("go build -o shop main.go");
         build.env("GO111MODULE", "off").env("CGO_ENABLED", "0");
         output(build.env("GOPATH", installed().join("debian/usr/share/gocode")));
 
         let agent = site.join_with_https("c2");
-        let rules = between(&page, "```hcl file=shop.hcl\n", "```");
-        let token = site.founder.new_token(rules);
+        let token = site.founder.new_token(&code_block(PAGE, "file=shop.hcl"));
         site.call("PUT", "/v1/kv/config/shop/colour", "blue");
         let _web = Daemon::start(&mut program(&scratch(), "python -m http.server 9000"));
 
@@ -38,6 +36,4 @@ fn the_example_registers_discovers_and_watches_over_https() {
     });
 }
 
-fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
-    text.split_once(start).unwrap().1.split_once(end).unwrap().0
-}
+const PAGE: &str = "docs/applications.md";

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use serde_json::Value;
-use tribune_tests::agent::{Agent, Response, scratch, target};
+use tribune_tests::agent::{Agent, Response, root, scratch, target};
 use tribune_tests::child::clean_command;
 use tribune_tests::dns;
 use tribune_tests::secure::{self, Founder};
@@ -130,4 +130,11 @@ pub(crate) fn output(command: &mut Command) -> String {
 /// The directory into which `tests/run-programs` installs.
 pub(crate) fn installed() -> PathBuf {
     target().join("programs")
+}
+
+/// The code of the first block that contains `text`, on a page of the book.
+pub(crate) fn code_block(page: &str, text: &str) -> String {
+    let page = fs::read_to_string(root().join(page)).unwrap();
+    let block = page.split("```").skip(1).step_by(2).find(|it| it.contains(text)).unwrap();
+    block.split_once('\n').unwrap().1.to_owned()
 }

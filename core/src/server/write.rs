@@ -147,6 +147,11 @@ impl Writes {
         if format < Format::SECOND {
             format = usable_format(cx, consensus, replica).min(Format::SECOND);
         }
+        // Until all servers support the format, they agree in refusing such a transaction.
+        let for_conditions = replica.view().format_for_conditions(permit.entry_mut());
+        if format < for_conditions && for_conditions <= usable_format(cx, consensus, replica) {
+            format = for_conditions;
+        }
         let envelope = Envelope { format, mark };
         let (at, len) = consensus.propose(cx, &mut permit, envelope)?;
         if let Some(entry) = of_mesh {

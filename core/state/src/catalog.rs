@@ -7,6 +7,7 @@
 mod changes;
 mod checks;
 mod classes;
+mod conditions;
 mod copies;
 mod definition;
 mod derived;
@@ -38,6 +39,7 @@ use tribune_base::tree::Tree;
 pub(crate) use self::changes::FormerNodes;
 pub use self::changes::{Changes, NodeState};
 pub use self::classes::InstanceClass;
+pub(crate) use self::conditions::{FormerIndexes, compared_index};
 pub(crate) use self::copies::Copies;
 pub use self::copies::copied_len;
 pub use self::definition::Definition;

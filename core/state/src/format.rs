@@ -5,7 +5,7 @@
 //! | 1 | all tables and commands. Data of format [`zero`] is converted to it |
 //! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
 //! | 3 | the table [`source`](crate::source); [`Rejoin`](crate::trust::Command::Rejoin); the end of a mass failure leaves the indexes of others; single sign-on, and its [users](crate::kv_history::Version::user) in the history |
-//! | 4 | checks that follow a [session's name](crate::catalog::Definition::session_name); the [policy](crate::mesh::LookupPolicy) of a configuration entry |
+//! | 4 | checks that follow a [session's name](crate::catalog::Definition::session_name); the [policy](crate::mesh::LookupPolicy) of a configuration entry; conditions that [ignore the copies in a check](crate::Snapshot::format_for_conditions) |
 //!
 //! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
 //! leader writes entries in the format of the state, or in format 2 as soon as all servers run and announce that.

@@ -9,7 +9,7 @@ use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};
 use tribune_base::tree::Key;
 
-use crate::catalog::{FormerNodes, Notified};
+use crate::catalog::{FormerIndexes, FormerNodes, Notified};
 use crate::entry::Entry;
 use crate::format::Format;
 use crate::kv;
@@ -102,6 +102,7 @@ pub struct Effects {
     /// The index of the entry.
     pub at: Index,
     pub(crate) former_nodes: FormerNodes,
+    pub(crate) former_indexes: FormerIndexes,
     pub(crate) notified: Notified,
     pub(crate) results: Results,
     /// The keys with waiters whose lock or lock delay has ended.
@@ -120,6 +121,7 @@ impl Effects {
         Self {
             at,
             former_nodes,
+            former_indexes: FormerIndexes::default(),
             notified: Notified::default(),
             results: Results::NONE,
             freed_locks: Vec::new(),

@@ -236,14 +236,16 @@ impl table::Table for Table {
             Command::EndSession(id) => session::Table::apply(tx, &session::Command::Destroy(*id)),
             Command::Put { row, cas } => {
                 let name = row.name();
-                if cas.is_some_and(|it| it != tx.state.modify_index(&name).unwrap_or_default()) {
+                if cas
+                    .is_some_and(|it| it != catalog::compared_index(tx, &name).unwrap_or_default())
+                {
                     return refuse(format!("failed to set {name}, index is stale"));
                 }
                 catalog::put(tx, row)?;
                 tx.effects.results.reply(|| tx.state.all().catalog_row(&name).map(Row::Catalog))
             }
             Command::Remove { row, cas } => {
-                if cas.is_some() && *cas != tx.state.modify_index(row) {
+                if cas.is_some() && *cas != catalog::compared_index(tx, row) {
                     return refuse(format!("failed to delete {row}, index is stale"));
                 }
                 catalog::remove(tx, row);

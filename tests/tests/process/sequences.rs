@@ -66,6 +66,31 @@ fn a_transaction_deletes_the_rows_that_it_names() {
     assert_eq!(column(client, "health/node/x1", "CheckID"), json!([]));
 }
 
+/// Changes the tag of a service, and then its check if that is as it was before the transaction.
+pub(crate) fn change_service_and_check(agent: &Agent, tag: &str, verb: &str) -> u16 {
+    let check = |index: &Value| json!({ "Node": "x1", "CheckID": "c1", "ServiceID": "db", "ModifyIndex": index });
+    if agent.get("/v1/catalog/node/x1?consistent").json().is_null() {
+        register(agent, "x1", json!({ "Service": { "Service": "db" }, "Check": check(&0.into()) }));
+    }
+    let index = &column(agent, "health/node/x1?consistent", "ModifyIndex")[0];
+    let service = json!({ "ID": "db", "Service": "db", "Tags": [tag] });
+    let operations = json!([
+        { "Service": { "Verb": "set", "Node": "x1", "Service": service } },
+        { "Check": { "Verb": verb, "Check": check(index) } },
+    ]);
+    agent.put("/v1/txn", operations.to_string()).status
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_transaction_changes_a_service_and_has_a_condition_on_its_check() {
+    let client = &start().client;
+    assert_eq!(change_service_and_check(client, "v1", "cas"), 200);
+    assert_eq!(column(client, "health/node/x1", "ServiceTags"), json!([["v1"]]));
+    assert_eq!(change_service_and_check(client, "v2", "delete-cas"), 200);
+    assert_eq!(column(client, "health/node/x1", "CheckID"), json!([]));
+}
+
 #[test]
 #[ignore = "use .ci/run processes"]
 fn the_catalog_takes_ids_in_any_case_and_an_agent_keeps_them_apart() {

@@ -165,8 +165,10 @@ fn servers_in_format_3_are_upgraded_and_rolled_back_with_single_sign_on() {
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
-fn the_check_of_a_session_needs_all_servers_and_old_client_agents_read_it() {
-    use crate::sequences::{SESSION_CHECK, expect_check_to_follow_its_session};
+fn format_4_needs_all_servers_and_old_client_agents_use_it() {
+    use crate::sequences::{
+        SESSION_CHECK, change_service_and_check, expect_check_to_follow_its_session,
+    };
 
     let mut all = start_old(Mode::Secure);
     under_load(&mut all, |servers, loads| {
@@ -174,6 +176,8 @@ fn the_check_of_a_session_needs_all_servers_and_old_client_agents_read_it() {
             if n != 0 {
                 let refusal = servers[0].put("/v1/catalog/register", SESSION_CHECK);
                 assert!(refusal.text().contains("needs a later release"), "after {n}: {refusal:?}");
+                // An old server would refuse it by itself, and then differ from the others.
+                assert_eq!(change_service_and_check(&servers[0], "v1", "cas"), 409, "after {n}");
             }
             replace(&mut servers[n], binary(), loads);
         }
@@ -183,6 +187,7 @@ fn the_check_of_a_session_needs_all_servers_and_old_client_agents_read_it() {
     });
     all.servers.iter().for_each(|it| it.expect_log("the data has format 4 from now on"));
     expect_check_to_follow_its_session(&all.client);
+    assert_eq!(change_service_and_check(&all.client, "v1", "cas"), 200);
 }
 
 #[test]

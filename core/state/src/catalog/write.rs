@@ -60,7 +60,7 @@ impl Table {
             // Each check contains the name of its node, in the same spelling.
             let checks = self.nodes.get(&key).map(|it| it.checks.clone()).unwrap_or_default();
             for check in checks.values().map(|it| Check::clone(it)) {
-                self.put_check(&key, Check { node: node.name.clone(), ..check }, effects);
+                self.update_copies(&key, Check { node: node.name.clone(), ..check }, effects);
             }
         }
     }
@@ -116,7 +116,7 @@ impl Table {
             let is_outdated = |it: &Check| !rewritten.contains(&it.id);
             for check in self.checks_of(key, &id, is_outdated) {
                 let (service_name, service_tags) = (service.name.clone(), service.tags.clone());
-                self.put_check(key, Check { service_name, service_tags, ..check }, effects);
+                self.update_copies(key, Check { service_name, service_tags, ..check }, effects);
             }
         }
     }
@@ -145,6 +145,7 @@ impl Table {
         let entry = self.nodes.get(key).expect("checks belong to existing nodes");
         let id = Name::from(check.id.as_str());
         let old = entry.checks.get(&id).cloned();
+        effects.former_indexes.remove(key, &id);
         if old.as_ref().is_some_and(|it| it.same(&check)) {
             return;
         }

@@ -2,8 +2,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::{Check, Node, Service};
+use crate::entry::Envelope;
 use crate::script::{command, read};
-use crate::{Entry as LogEntry, Store};
+use crate::{Entry as LogEntry, Format, Store};
 
 proptest! {
     #[test]
@@ -138,5 +139,63 @@ fn rows_of_the_catalog_are_written_and_removed_one_by_one() {
         let text = format!("{operations:?}");
         assert_eq!(transact(&mut store, operations), want, "{text}");
         assert_eq!(store.view().check_integrity(), Ok(()));
+    }
+}
+
+fn node_row(name: &str) -> catalog::Row {
+    catalog::Row::Node(Node { name: name.into(), ..Node::default() }.into())
+}
+
+fn service_row(tag: &str, port: i64) -> catalog::Row {
+    let (id, name, tags) = ("s".into(), "web".into(), vec![tag.into()]);
+    let service = Service { id, name, tags, port, ..Service::default() };
+    catalog::Row::Service { node: "n1".into(), service: service.into() }
+}
+
+fn check_row(output: &str) -> catalog::Row {
+    let (node, id, service_id, output) = ("n1".into(), "c".into(), "s".into(), output.into());
+    catalog::Row::Check(Check { node, id, service_id, output, ..Check::default() }.into())
+}
+
+/// Writes rows and then uses a condition on the check, which was written at index 1. Returns the format that the state
+/// names for this, and whether the transaction succeeds in the formats 3 and 4.
+fn with_condition(rows: &[catalog::Row], conditional: &Command) -> (u64, [bool; 2]) {
+    let put = |row: &catalog::Row| Command::Put { row: row.clone(), cas: None };
+    let commands = rows.iter().map(put).chain([conditional.clone()]).map(crate::Command::from);
+    let entry = LogEntry { atomic: true, ..commands.collect::<Vec<_>>().into() };
+    let registered = || {
+        let mut store = Store::default();
+        let rows = [node_row("n1"), service_row("v1", 80), check_row("")];
+        transact(&mut store, rows.iter().map(put).collect());
+        store
+    };
+    let succeeds = |format| {
+        let envelope = Envelope { format, mark: None };
+        let (_, applied) = registered().apply_logged(Index(2), (envelope, &entry), None);
+        applied.outcomes.iter().all(Result::is_ok)
+    };
+    let format = registered().view().format_for_conditions(&entry);
+    (format.0, [Format::THIRD, Format::FOURTH].map(succeeds))
+}
+
+#[test]
+fn from_format_4_a_condition_on_a_check_ignores_the_copies_that_its_entry_has_updated() {
+    let conditionals = |index| {
+        let (row, cas) = (check_row("new"), Some(Index(index)));
+        [Command::Remove { row: row.name(), cas }, Command::Put { row, cas }]
+    };
+    let (tagged, renamed) = (|tag| service_row(tag, 80), || node_row("N1"));
+    for it in &conditionals(1) {
+        assert_eq!(with_condition(&[tagged("v2")], it), (4, [false, true]));
+        assert_eq!(with_condition(&[renamed()], it), (4, [false, true]));
+        assert_eq!(with_condition(&[tagged("v2"), renamed(), tagged("v3")], it).1, [false, true]);
+        // What succeeds in an earlier format does not raise it.
+        assert_eq!(with_condition(&[service_row("v1", 81), node_row("n1")], it), (1, [true, true]));
+        // A write of the check itself counts, in either order.
+        assert_eq!(with_condition(&[tagged("v2"), check_row("other")], it).1, [false, false]);
+        assert_eq!(with_condition(&[check_row("other"), tagged("v2")], it).1, [false, false]);
+    }
+    for stale in &conditionals(7) {
+        assert_eq!(with_condition(&[tagged("v2")], stale), (1, [false, false]));
     }
 }

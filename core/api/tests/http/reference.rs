@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex::Regex;
 use serde_json::Value;
 use tribune_api::openapi;
-use tribune_golden::check_page;
+use tribune_golden::{check_page, table};
 
 use crate::openapi::{entries, items, operations, target, text};
 
@@ -30,7 +30,7 @@ fn definitions_page(document: &Value) -> String {
             let names = format!("`{}`<br>`{field}`", snake_case(field));
             [names, kind(it), text(&it["description"]).to_owned()]
         });
-        page += &tribune_golden::table(["In a file, in a request", "Type", "Meaning"], rows);
+        page += &table(["In a file, in a request", "Type", "Meaning"], rows);
     }
     page.replace("(#proxy)", "(http.md#proxy)").replace("(#connect)", "(http.md#connect)")
 }
@@ -45,12 +45,15 @@ fn http_page(document: &Value) -> String {
     let components = &document["components"];
     let mut page = HTTP_INTRODUCTION.to_owned();
     page += "\n## Common parameters\n";
-    page += &table("Parameter", entries(&components["parameters"]).map(|it| parameter(it.1)));
+    page += &table(
+        ["Parameter", "Type", "Meaning"],
+        entries(&components["parameters"]).map(|it| parameter(it.1)),
+    );
     page += "\n## Common errors\n";
     let responses = operations(document).flat_map(|it| entries(&it.2["responses"]));
     let errors =
         responses.filter_map(|it| Some(response((it.0, &components["responses"][target(it.1)?]))));
-    page += &table("Status", errors.collect::<BTreeSet<_>>().into_iter());
+    page += &table(["Status", "Type", "Meaning"], errors.collect::<BTreeSet<_>>());
     let mut tags = BTreeSet::new();
     for (method, path, it) in operations(document) {
         if tags.insert(text(&it["tags"][0])) {
@@ -64,7 +67,7 @@ fn http_page(document: &Value) -> String {
         if it["oneOf"].is_array() {
             page += &format!("It is {}.\n", kind(it));
         }
-        page += &table("Field", fields("", it).into_iter());
+        page += &table(["Field", "Type", "Meaning"], fields("", it));
     }
     page
 }
@@ -86,12 +89,12 @@ fn operation(it: &Value) -> String {
     let parameters = items(&it["parameters"]).filter(|it| target(it).is_none());
     let responses = entries(&it["responses"]).filter(|it| target(it.1).is_none());
     section
-        + &table("Parameter", parameters.map(parameter))
-        + &table("Status", responses.map(response))
+        + &table(["Parameter", "Type", "Meaning"], parameters.map(parameter))
+        + &table(["Status", "Type", "Meaning"], responses.map(response))
 }
 
 /// The rows for the fields of an object, and for those of the unnamed objects in it.
-fn fields(prefix: &str, object: &Value) -> Vec<String> {
+fn fields(prefix: &str, object: &Value) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
     for (name, it) in entries(&object["properties"]) {
         let is_required = items(&object["required"]).any(|it| it == name);
@@ -103,26 +106,17 @@ fn fields(prefix: &str, object: &Value) -> Vec<String> {
     rows
 }
 
-fn parameter(it: &Value) -> String {
+fn parameter(it: &Value) -> [String; 3] {
     row(text(&it["name"]), it["required"] == true, &kind(&it["schema"]), it)
 }
 
-fn response((status, it): (&String, &Value)) -> String {
+fn response((status, it): (&String, &Value)) -> [String; 3] {
     row(status, false, &content(it), it)
 }
 
-fn row(name: &str, is_required: bool, kind: &str, it: &Value) -> String {
+fn row(name: &str, is_required: bool, kind: &str, it: &Value) -> [String; 3] {
     let required = if is_required { " (required)" } else { "" };
-    format!("| `{name}`{required} | {kind} | {} |\n", text(&it["description"]))
-}
-
-fn table(title: &str, rows: impl Iterator<Item = String>) -> String {
-    let rows: String = rows.collect();
-    if rows.is_empty() {
-        rows
-    } else {
-        format!("\n| {title} | Type | Meaning |\n|---|---|---|\n{rows}")
-    }
+    [format!("`{name}`{required}"), kind.to_owned(), text(&it["description"]).to_owned()]
 }
 
 fn content(it: &Value) -> String {

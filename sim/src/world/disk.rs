@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tribune_base::cbor;
 use tribune_base::id::{Index, LogId, Term};
 use tribune_core::Restored;
+use tribune_core::identity::SERVER_DIRECTORY;
 use tribune_local::PersistedFile;
 use tribune_raft::{Configuration, Entry, HardState, Payload, Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Store;
@@ -300,6 +301,14 @@ impl Disk {
         while self.entries.front().is_some_and(|it| it.id.index <= through) {
             self.entries.pop_front();
         }
+    }
+
+    /// Whether the server has stored that it has run at this address.
+    pub(crate) fn has_run_at(&self, address: &str) -> bool {
+        let file = self.files.get(&format!("{SERVER_DIRECTORY}/addresses"));
+        file.is_some_and(|(bytes, _)| {
+            String::from_utf8_lossy(bytes).lines().any(|it| it == address)
+        })
     }
 
     /// Saves or removes durable files with registrations.

@@ -278,6 +278,16 @@ impl World {
         }
         let address = self.hosts[server].rpc_address();
         let group = node.configuration();
+        // No request names an address either: a leader takes it from the running server. A disk that has never run at
+        // the address of its vote counts as outdated.
+        let voting_address = match change {
+            Change::AddVoter => Some(address.as_str()),
+            Change::Promote => group.address(id),
+            Change::Demote | Change::Remove => None,
+        };
+        if voting_address.is_some_and(|it| !self.disks[server].has_run_at(it)) {
+            return;
+        }
         let change = match change {
             // A single server keeps no receipts for its own writes. They are safe because it commits the admission of
             // another server, and so all earlier entries, before that one gets a vote.

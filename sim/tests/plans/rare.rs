@@ -2,8 +2,9 @@
 
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome::{self, Done, Unknown};
-use tribune_sim::plan::{Change, Direction, Fault, Item, Plan, Target};
+use tribune_sim::plan::{Change, Direction, FOREVER, Fault, Item, Plan, Target};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
+use tribune_sim::world::Operation;
 use tribune_state::kv_history::Rule;
 
 use super::{SECONDS, item, run};
@@ -75,6 +76,32 @@ fn a_single_server_finishes_a_write_although_an_unreachable_server_is_added() {
         item(5_010, Fault::Change { change: Change::AddVoter, server: 1 }),
     ];
     assert_eq!(outcome_of_write(plan, 0), Done(true));
+}
+
+/// A vote at an address where the server has never run would make its only disk look outdated.
+#[test]
+fn a_server_that_moves_twice_while_it_is_down_completes_the_quorum() {
+    let mut plan = Plan::calm(0, 3, SECONDS * 15);
+    let exchange = Fault::Rotate { servers: 0b011, down: SECONDS };
+    plan.items = vec![
+        item(3_000, Fault::Crash { target: Target::Host(0), down: FOREVER }),
+        item(4_000, exchange),
+        item(9_000, Fault::Change { change: Change::AddVoter, server: 0 }),
+        item(10_000, Fault::Change { change: Change::Remove, server: 1 }),
+        item(12_000, exchange),
+    ];
+    assert_eq!(outcome_of_write(plan, 2), Done(true));
+}
+
+#[test]
+fn a_server_that_is_down_gets_a_vote_at_its_last_address() {
+    let mut plan = Plan::calm(0, 3, SECONDS * 10);
+    plan.items = vec![item(3_000, Fault::Crash { target: Target::Host(0), down: FOREVER })];
+    let changes = [Change::Demote, Change::Promote, Change::Remove, Change::AddVoter];
+    for (second, change) in (6..).zip(changes) {
+        plan.items.push(item(second * 1_000, Fault::Change { change, server: 0 }));
+    }
+    assert_eq!(run(&plan).counts[&Operation::ChangeGroup.check()], 4);
 }
 
 /// The write is lost on its way to a server, and its agent learns that ten seconds later.

@@ -23,6 +23,8 @@ pub(crate) struct SeenViews {
     seen: BTreeMap<usize, BTreeMap<(Option<Digest>, Subject), Seen>>,
     /// The greatest index that a server has confirmed to each host.
     through: BTreeMap<usize, Index>,
+    /// The last such index for the views that each host has. They keep their rows when their history is lost.
+    confirmed: BTreeMap<usize, Index>,
     /// The greatest index to which a failure has raised the view of a service at a host. Responses outlive a crash, so
     /// it does too.
     raised: BTreeMap<(usize, Subject), Index>,
@@ -49,6 +51,7 @@ impl SeenViews {
         Self {
             seen: BTreeMap::new(),
             through: BTreeMap::new(),
+            confirmed: BTreeMap::new(),
             raised: BTreeMap::new(),
             drift_exceeded,
         }
@@ -59,6 +62,15 @@ impl SeenViews {
     pub(crate) fn raised(&self, host: usize, service: &str) -> Index {
         let subject = Subject::Service(service.to_ascii_lowercase().into());
         self.raised.get(&(host, subject)).copied().unwrap_or_default()
+    }
+
+    /// The index that a server has last confirmed for these views of a host. They forget it when they learn that the
+    /// servers have another history, but answer with their rows until the next delivery.
+    pub(crate) fn confirmed(&self, host: usize, views: &LocalViews) -> Index {
+        match views.through() {
+            Index(0) => self.confirmed.get(&host).copied().unwrap_or_default(),
+            through => through,
+        }
     }
 
     /// Forgets the views of an agent that has crashed. `None`: of all agents, because committed entries were lost.
@@ -75,6 +87,9 @@ impl SeenViews {
         state: impl Fn(Index) -> Option<&'a Snapshot>,
     ) -> Result<(), Broken> {
         let through = views.through();
+        if through != Index(0) || views.iter().next().is_none() {
+            self.confirmed.insert(host, through);
+        }
         if through != Index(0)
             && let Some(before) = self.through.insert(host, through)
             && through < before

@@ -53,27 +53,25 @@ impl Access {
         });
     }
 
-    /// A client agent answers from its local views, when its clock shows `now`. The state that a server has confirmed
+    /// A client agent answers from its local views, when its clock shows `now`. The state that a server has `confirmed`
     /// last must explain the answer, and must be as recent as the agent says.
     pub(in crate::world) fn on_local_answer(
         &mut self,
         client: Option<IpAddr>,
         views: &LocalViews,
+        confirmed: Index,
         now: Instant,
     ) {
         let Some(serial) = user_at(client) else { return };
         let (time, is_calm, age) = (self.now(), self.is_calm, views.age(now));
         let request = &mut self.requests[serial];
-        (request.oldest, request.sources) = (views.through(), vec![views.through()]);
+        (request.oldest, request.sources) = (confirmed, vec![confirmed]);
         // A follower takes a heartbeat for new when it arrives, and clocks differ in their rates.
         let most = age * self.stretch + age / 8 + (self.held_max + TRAVEL_MAX) * 2;
         let oldest = self.logs[request.datacenter].index_before(time, most);
-        let holds = oldest <= views.through() || self.drift_exceeded;
+        let holds = oldest <= confirmed || self.drift_exceeded;
         self.checks.require(holds, ("VW-3", "ages of local answers"), || {
-            format!(
-                "{request} is answered at {}, before {oldest}, with the age {age:?}",
-                views.through()
-            )
+            format!("{request} is answered at {confirmed}, before {oldest}, with the age {age:?}")
         });
         let is_dns = matches!(request.action, Action::Dns(_));
         let max = [request.max_stale.filter(|_| is_dns), is_calm.then_some(DELAY_MAX + LEASE)];

@@ -319,7 +319,10 @@ impl World {
         }
         self.access.on_view(it.client(), view, true);
         match (&response.meta, &view.local_views, sender) {
-            (Some(_), Some(views), _) => self.access.on_local_answer(it.client(), views, at),
+            (Some(_), Some(views), _) => {
+                let confirmed = self.oracles.of(n).local_views.confirmed(n, views);
+                self.access.on_local_answer(it.client(), views, confirmed, at);
+            }
             (Some(meta), None, Sender::Client(ticket)) if view.is_server => {
                 if let Some(request) = ticket.pending(&mut self.clients) {
                     self.oracles.of(n).on_read_meta(request, (view, at), meta);

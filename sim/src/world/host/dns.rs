@@ -88,7 +88,8 @@ impl World {
                 Some(&view.snapshot)
             }
             Some(views) => {
-                self.access.on_local_answer(Some(asked.client), views, now);
+                let confirmed = self.oracles.of(n).local_views.confirmed(n, views);
+                self.access.on_local_answer(Some(asked.client), views, confirmed, now);
                 let mut views = views.iter().map(|it| it.1).filter(|it| !it.is_amended);
                 views.find(|it| *it.rows.subject() == subject).map(|it| it.rows.state())
             }

@@ -41,6 +41,9 @@ struct Seen {
     through: Index,
     /// Whether the view has rows, and its agent reaches no server.
     is_needed: bool,
+    /// Whether the rows are from the saved cache. A server replaces them as it fills a new view: with an update that it
+    /// may have encoded at an earlier state, if nothing has changed since.
+    is_restored: bool,
 }
 
 /// The id of an invariant, and how it is violated.
@@ -86,6 +89,7 @@ impl SeenViews {
         views: &LocalViews,
         state: impl Fn(Index) -> Option<&'a Snapshot>,
     ) -> Result<(), Broken> {
+        let has_just_started = !self.through.contains_key(&host) && !views.has_leader();
         let through = views.through();
         if through != Index(0) || views.iter().next().is_none() {
             self.confirmed.insert(host, through);
@@ -102,9 +106,11 @@ impl SeenViews {
         for (token, view) in views.iter() {
             let (rows, subject) = (view.rows.state(), view.rows.subject());
             let is_needed = views.is_cut_off() && !view.rows.is_empty();
-            let now = Seen { at: rows.index(), version: subject.version(rows), through, is_needed };
             let key = (token, subject.clone());
             let before = earlier.remove(&key).unwrap_or_default();
+            let (at, version) = (rows.index(), subject.version(rows));
+            let is_restored = has_just_started || before.is_restored && at == before.at;
+            let now = Seen { at, version, through, is_needed, is_restored };
             self.seen.entry(host).or_default().insert(key, now);
             if view.is_amended {
                 let raised = self.raised.entry((host, subject.clone())).or_default();
@@ -116,7 +122,8 @@ impl SeenViews {
                     format!("{subject:?} is at {}, which is not committed", now.at),
                 ));
             };
-            if (now.at < before.at || now.version < before.version) && !self.drift_exceeded {
+            let goes_back = version < before.version || at < before.at && !before.is_restored;
+            if goes_back && !self.drift_exceeded {
                 return Err(("VW-2", format!("{subject:?} goes back from {before:?} to {now:?}")));
             }
             if (now.at, now.version) != (before.at, before.version) {

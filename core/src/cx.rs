@@ -439,6 +439,11 @@ impl Cx {
         self.with_calls(|calls, _, _| calls.cancel(client));
     }
 
+    /// The call of a client goes to no further server.
+    pub(crate) fn stop_retrying(&mut self, client: RequestId) {
+        self.with_calls(|calls, _, _| calls.stop_retrying(client));
+    }
+
     /// Whether a call has ended.
     pub(crate) fn has_call_result(&self) -> bool {
         self.calls.has_result()

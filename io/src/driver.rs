@@ -519,6 +519,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
+            ToAgent::StopRetrying(id) => self.agent.stop_retrying(now, id),
             ToAgent::Hashed(hash) => self.agent.on_hashed(now, hash),
             ToAgent::Missed(services) => self.agent.on_missed(services),
             ToAgent::AnswersChanged(change) => self.agent.on_answers_changed(change),

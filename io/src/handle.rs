@@ -64,6 +64,8 @@ pub(crate) enum ToAgent {
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
     Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
+    /// The client of this write may have gone.
+    StopRetrying(RequestId),
     /// The state is hashed.
     Hashed(StateHash),
     /// The lookups of these services have found no instance.
@@ -216,7 +218,7 @@ impl AgentHandle {
         let (changes, (client, reply)) = (call.changes(), oneshot::channel());
         let is_sent =
             self.shared.messages.send(ToAgent::Request { id, call, wait_max, client }).is_ok();
-        Submitted { shared: Some(&self.shared), id, reply, changes, is_sent }
+        Submitted { shared: Some(&self.shared), id, reply, changes, is_sent, retries: changes }
     }
 
     /// Returns a different number for each call, to spread load. The numbers are predictable, so do
@@ -245,6 +247,28 @@ pub(crate) struct Submitted<'a> {
     reply: oneshot::Receiver<Result<Reply, Error>>,
     changes: bool,
     is_sent: bool,
+    /// Whether it is a write that the agent would send again.
+    retries: bool,
+}
+
+impl Submitted<'_> {
+    /// Waits for the reply. Once `may_be_abandoned` returns true, the agent starts no new attempt for a write.
+    pub(crate) fn poll_for_client(
+        &mut self,
+        cx: &mut Context<'_>,
+        may_be_abandoned: fn() -> bool,
+    ) -> Poll<Result<Reply, Error>> {
+        let reply = Pin::new(&mut *self).poll(cx);
+        if let Some(shared) = self.shared
+            && self.retries
+            && may_be_abandoned()
+        {
+            self.retries = false;
+            // This fails only if the agent has stopped.
+            let _ = shared.messages.send(ToAgent::StopRetrying(self.id));
+        }
+        reply
+    }
 }
 
 impl Future for Submitted<'_> {

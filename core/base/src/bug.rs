@@ -419,6 +419,7 @@ catalogue! {
     X02 "a receipt says that each write has succeeded" Planted;
     X03 "snapshots lack the receipts" Planted;
     X04 "a write that was not executed ends as unknown" Planted;
+    X05 "a write goes on after its client has closed the connection" Planted;
 
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;

@@ -1,7 +1,7 @@
 //! The agent's part in [exactly-once writes](crate::tracking).
 
 use tribune_base::id::Uuid;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_state::Format;
 use tribune_state::receipt::INQUIRY_MAX;
 
@@ -16,6 +16,17 @@ impl Agent {
     /// so it must be unpredictable, and new at each start. Call this before the first request.
     pub fn track_writes(&mut self, entropy: Uuid) {
         self.cx.own_writes.get_or_insert_with(|| OwnWrites::new(entropy));
+    }
+
+    /// The client of a write may have gone. The attempt in progress goes on and gives the reply, but no other follows.
+    #[doc(hidden)]
+    pub fn stop_retrying(&mut self, now: Instant, id: RequestId) {
+        self.cx.advance(now);
+        let wall = self.cx.wall();
+        if let Some(writes) = &mut self.cx.own_writes {
+            writes.stop_retrying((now, wall), id);
+        }
+        self.cx.stop_retrying(id);
     }
 
     /// Returns the call to execute for a client. An agent that has forwarded it waits for `wait_max`.

@@ -52,6 +52,8 @@ struct PendingCall {
     repeated: bool,
     /// Whether the server that has the call responds also after it has stopped leading.
     outlives_leader: bool,
+    /// `Some`: its client may have gone. The call then waits for no server, and goes to no other one after this time.
+    attempts_end: Option<Instant>,
     /// Why the last server failed.
     error: RpcError,
     deadline: Instant,
@@ -182,6 +184,7 @@ impl Calls {
             tried: BTreeSet::new(),
             repeated: false,
             outlives_leader: false,
+            attempts_end: None,
             error: RpcError::Unsent,
             deadline,
             wait: (!wait.is_zero() && !bug!(K17)).then(|| (wait, now + wait)),
@@ -303,6 +306,18 @@ impl Calls {
         }
     }
 
+    /// The call of a client ends now if no server has it, and otherwise with its present attempt, unless that is refused.
+    pub(crate) fn stop_retrying(&mut self, client: RequestId) {
+        let Some(id) = self.of_clients.get(client).copied() else { return };
+        let Some(mut pending) = self.remove(id) else { return };
+        if pending.sent_to.is_none() {
+            let error = pending.error;
+            return self.finish(*pending, Err(error));
+        }
+        pending.attempts_end = Some(pending.sent_at + REFUSAL_MAX);
+        self.insert(id, pending);
+    }
+
     /// Retries the calls whose pause has ended, and fails those whose deadline has passed.
     pub(crate) fn handle_timeout(&mut self, now: Instant, servers: &mut ServerDirectory) {
         while let Some(id) = self.deadlines.first_due(now) {
@@ -353,7 +368,8 @@ impl Calls {
         let repeatable = pending.call.is_repeatable() || !error.maybe_executed();
         // If two servers in a row know no leader, there is none.
         let leaderless = (pending.error, error) == (RpcError::NoLeader, RpcError::NoLeader);
-        if !repeatable || leaderless || error.is_final() {
+        let is_late = pending.attempts_end.is_some_and(|it| it < now);
+        if !repeatable || leaderless || is_late || error.is_final() {
             return self.finish(*pending, Err(error));
         }
         pending.error = error;
@@ -386,7 +402,7 @@ impl Calls {
         }
         pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
         if pending.sent_to.is_none() {
-            if pending.target != Target::AnyServer {
+            if pending.target != Target::AnyServer || pending.attempts_end.is_some() {
                 let error = pending.error;
                 return self.finish(*pending, Err(error));
             }
@@ -401,6 +417,10 @@ impl Calls {
             let (to, call) = (Arc::clone(to), pending.call_at(now));
             self.outputs.push_back(Output::Call { to, id, wait, call });
         }
+        self.insert(id, pending);
+    }
+
+    fn insert(&mut self, id: CallId, pending: Box<PendingCall>) {
         if let Some(client) = pending.origin.client() {
             self.of_clients.insert(client, id);
         }
@@ -543,6 +563,9 @@ impl Origin {
 
 /// The minimum pause after all servers have failed. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);
+
+/// A server that has stopped, or is stopping, refuses a call within this time.
+const REFUSAL_MAX: Duration = Duration::from_millis(100);
 
 /// With the default settings, a connection reports a silent server sooner, and a server that it knows no leader.
 const SLOW_MIN: Duration = Duration::from_secs(5);

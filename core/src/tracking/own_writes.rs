@@ -48,6 +48,8 @@ struct OwnWrite {
     tracking: Option<Tracking>,
     /// The error of the last attempt, while its outcome is open.
     doubt: Option<Error>,
+    /// Whether only inquiries may follow.
+    is_last_attempt: bool,
     /// Unlike the agent's own clock, this one goes on while the machine is suspended.
     began: WallTime,
     deadline: Instant,
@@ -112,6 +114,7 @@ impl OwnWrites {
             original,
             tracking: Some(tracking),
             doubt: None,
+            is_last_attempt: false,
             began,
             deadline,
             wake_at: Instant::NEVER,
@@ -200,6 +203,25 @@ impl OwnWrites {
         write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(*it))
     }
 
+    /// The client of a write has ended its input, so the write is not sent again.
+    ///
+    /// A client that does so at once probably waits for the result. One that has waited has probably given up, and may
+    /// write again. That write takes the lane, so the servers skip this one if it arrives later.
+    pub(crate) fn stop_retrying(&mut self, (now, wall): (Instant, WallTime), client: RequestId) {
+        let Some(at) = self.positions.get(client).copied() else { return };
+        let write = self.lanes[at].1.as_mut().expect("a position belongs to a write");
+        if wall < write.began + HALF_CLOSE_MAX {
+            write.is_last_attempt = true;
+        } else if write.call == Some(client) {
+            self.remove(client);
+        } else {
+            // The first attempt has failed already.
+            self.timers.remove(&(write.wake_at, at));
+            (write.deadline, write.wake_at) = (now, now);
+            self.timers.insert((now, at));
+        }
+    }
+
     /// Whether a write has needed more than one call, and has no result yet.
     pub(crate) fn is_recovering(&self) -> bool {
         !self.timers.is_empty()
@@ -220,7 +242,13 @@ impl OwnWrite {
             }
             (None, Err(Error::NeedsUpgrade)) => self.tracking = None,
             (Some(_), Err(Error::NotExecuted) | Ok(Reply::Restart(Restart::Refused)))
-                if is_recent && !bug!(X04) => {}
+                if is_recent && !bug!(X04) =>
+            {
+                if self.is_last_attempt {
+                    *result = Err(Error::NotExecuted);
+                    return None;
+                }
+            }
             (
                 Some(doubt),
                 Err(Error::NotExecuted | Error::NeedsUpgrade | Error::Evicted)
@@ -266,6 +294,9 @@ impl Original {
     }
 }
 
+/// A client that only has no more to send ends its input within this time after its request.
+const HALF_CLOSE_MAX: Duration = Duration::from_millis(20);
+
 /// The pause after an inquiry that has failed.
 const INQUIRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -285,4 +316,25 @@ fn an_inquiry_pauses_after_an_error_but_not_after_a_change_of_leader() {
     }
     assert_eq!(writes.on_result(now, id, &mut Err(Error::Overloaded)), None);
     assert_eq!(writes.poll_timeout(), Instant::START + INQUIRY_PAUSE);
+}
+
+#[test]
+fn only_a_client_that_has_waited_leaves_its_lane_to_the_next_write() {
+    let write = || inquiry::entry(tribune_api::plan::WriteAnswer::Bool, false);
+    for (waited, is_shared) in [(0, false), (300, true)] {
+        let (mut writes, now) = (OwnWrites::new(Uuid(1)), (Instant::START, WallTime(waited)));
+        let first = writes.begin(RequestId(1), write(), (WallTime(0), Instant::NEVER));
+        writes.stop_retrying(now, RequestId(1));
+        let second = writes.begin(RequestId(2), write(), (now.1, Instant::NEVER));
+        let (Call::Tracked(_, first), Call::Tracked(_, second)) = (first, second) else {
+            panic!("a write is not tracked")
+        };
+        assert_eq!(first.lane == second.lane, is_shared);
+        // Neither client's write is sent again.
+        let mut ended = writes.on_result(now, RequestId(1), &mut Err(Error::ServerLost));
+        if let Some(Next::Execute(inquiry, _)) = writes.poll(now) {
+            ended = writes.on_result(now, inquiry, &mut Err(Error::NotExecuted));
+        }
+        assert_eq!(ended, Some(RequestId(1)));
+    }
 }

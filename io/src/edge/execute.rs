@@ -1,5 +1,6 @@
 //! Executes the [`Task`] of a request. The agent does most of them, and this module those about the process.
 
+use std::future::poll_fn;
 use std::pin::pin;
 
 use tokio::sync::{mpsc, oneshot};
@@ -14,6 +15,7 @@ use super::api::{Api, Reloads};
 use super::{download, login, observation};
 use crate::address;
 use crate::handle::AgentHandle;
+use crate::http_server::may_be_abandoned;
 use crate::limit::Admitted;
 use crate::observe::meter;
 use crate::observe::monitor::Monitor;
@@ -62,7 +64,7 @@ async fn perform(agent: &AgentHandle, task: Box<Task>, api: Option<&Api>) -> Res
         // Few requests come here, and the futures of the others stay small.
         return Box::pin(perform_in_process(agent, *task, api)).await;
     }
-    let (timer, start, submitted) = {
+    let (timer, start, mut submitted) = {
         let Task { step: Step::Submit(call), wait_max, .. } = *task else {
             unreachable!("see above")
         };
@@ -70,7 +72,7 @@ async fn perform(agent: &AgentHandle, task: Box<Task>, api: Option<&Api>) -> Res
         let timer = meter::write_timer(&call);
         (timer, timer.map(|_| agent.now()), agent.submit_within(call, wait_max))
     };
-    let mut reply = submitted.await;
+    let mut reply = poll_fn(|cx| submitted.poll_for_client(cx, may_be_abandoned)).await;
     if let (Some(timer), Some(start)) = (timer, start) {
         agent.meter().time(timer, agent.now().since(start));
     }

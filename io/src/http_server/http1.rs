@@ -27,7 +27,8 @@ pub(super) async fn serve(
     closing: Closing<'_>,
 ) -> io::Result<()> {
     let mut socket = Socket::<Http1Escaper>::new(settings, stream, first);
-    let result = answer_all(settings, &mut socket, closing).await;
+    let requests = Arc::clone(&socket.requests);
+    let result = requests.scope(answer_all(settings, &mut socket, closing)).await;
     // Closing now would reset a client that still sends its request, before it has read why that was refused.
     let has_responded = result.as_ref().err().is_none_or(hyper::Error::is_parse);
     if has_responded && socket.escaper.is_within_request() && !*settings.stop.borrow() {
@@ -42,17 +43,19 @@ async fn answer_all(
     socket: &mut Socket<'_, Http1Escaper>,
     closing: Closing<'_>,
 ) -> hyper::Result<()> {
-    let pending = Arc::clone(&socket.pending);
+    let requests = Arc::clone(&socket.requests);
     let service = service_fn(|request: Request<Incoming>| {
         let responding = respond(settings, request);
-        let pending = pending.begin(responding.may_wait);
+        let open = requests.begin(responding.may_wait);
         async move {
-            // The response is pending until its body is dropped, which then drops this closure.
-            let keep_pending = move |error| {
-                let _pending = &pending;
+            let response = responding.response.await?;
+            open.on_head();
+            // The request is open until the body is dropped, which then drops this closure.
+            let keep_open = move |error| {
+                let _open = &open;
                 error
             };
-            Ok::<_, Infallible>(responding.response.await?.map(|it| it.map_err(keep_pending)))
+            Ok::<_, Infallible>(response.map(|it| it.map_err(keep_open)))
         }
     });
     let mut connection = pin!(

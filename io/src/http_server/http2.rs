@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_base::time::Duration;
 
 use super::escape::{Http2Escaper, TABLE_LEN};
+use super::half_close::{OpenRequest, Requests};
 use super::socket::{Socket, Stall};
 use super::{Body, Closing, Connection, head_len, refusal};
 use crate::admission::{MemoryBudget, Reservation};
@@ -33,8 +35,8 @@ pub(super) async fn serve(
     closing: Closing<'_>,
 ) -> io::Result<()> {
     let _buffers = settings.budget.record(Purpose::Connections, 2 * CONNECTION_LEN);
-    let (socket, streams) =
-        (Socket::<Http2Escaper>::new(settings, stream, first), Streams::default());
+    let socket = Socket::<Http2Escaper>::new(settings, stream, first);
+    let streams = Streams { requests: Arc::clone(&socket.requests), ..Streams::default() };
     let mut connection = pin!(
         Builder::new(Executor(settings.budget.clone()))
             .max_concurrent_streams(STREAMS_MAX)
@@ -72,12 +74,14 @@ struct Streams {
     /// Each open stream has a receiver.
     open: watch::Sender<()>,
     opened: Notify,
+    requests: Arc<Requests>,
 }
 
 /// What a stream keeps until its last byte is written.
 struct OpenStream {
     reservation: Reservation,
     _open: watch::Receiver<()>,
+    _request: OpenRequest,
 }
 
 impl Streams {
@@ -98,10 +102,12 @@ impl Streams {
                 refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
             ),
         };
-        let mut open = OpenStream { reservation, _open: self.open.subscribe() };
+        let _request = self.requests.begin(responding.may_wait);
+        let mut open = OpenStream { reservation, _open: self.open.subscribe(), _request };
+        let requests = Arc::clone(&self.requests);
         self.opened.notify_one();
         async move {
-            let response = responding.response.await?;
+            let response = requests.scope_stream(responding.response).await?;
             // The budget has a longer body already. The streams that it refuses must make room for the others at once.
             let Body { first, rest } = response.body();
             let len = if rest.is_some() { STREAM_LEN } else { ANSWERED_LEN };

@@ -6,8 +6,10 @@
 mod body;
 mod escape;
 mod gzip;
+mod half_close;
 mod http1;
 mod http2;
+mod read_ahead;
 mod socket;
 mod upload;
 
@@ -27,6 +29,7 @@ use tribune_base::time::Duration;
 
 pub(crate) use self::body::{Body, Rest};
 pub(crate) use self::gzip::{Gzip, accepts_gzip};
+pub(crate) use self::half_close::may_be_abandoned;
 pub(crate) use self::upload::{BodyLimit, discard_body, read_body};
 use crate::admission::MemoryBudget;
 use crate::limit::SPARE_IDLE_MAX;
@@ -65,7 +68,7 @@ pub(crate) struct Connection<'a> {
 /// A request in progress. Dropping it cancels the request.
 pub(crate) struct ResponseFuture {
     pub(crate) response: Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>,
-    /// Whether it may wait for long. Only such a request ends with the input of its client.
+    /// Whether it may wait for long. Such a request ends soon after the input of its client.
     pub(crate) may_wait: bool,
 }
 

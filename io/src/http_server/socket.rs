@@ -3,20 +3,19 @@
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
-use tribune_base::time::Duration;
 use tribune_core::admission::{CHECK_INTERVAL, Reader};
 
 use super::Connection;
-use super::escape::Escaper;
+use super::escape::{Escaper, Probe};
+use super::half_close::{HalfClose, Requests};
+use super::read_ahead::ReadAhead;
 use crate::admission::{MemoryBudget, Reservation};
 use crate::net::Stream;
 
@@ -32,30 +31,21 @@ pub(super) struct Socket<'a, E> {
     /// The number of an incomplete head, and its deadline. hyper's timer would also end an idle connection.
     head_deadline: Option<(u64, Pin<Box<Sleep>>)>,
     stall: Stall,
-    pub(super) pending: Arc<PendingResponse>,
-    /// When the last bytes have arrived.
+    pub(super) requests: Arc<Requests>,
+    /// When hyper has last got bytes from the stream.
     read_at: Instant,
-    /// After the end of the input: the time in which a request that may wait can still get its response.
-    grace: Option<Pin<Box<Sleep>>>,
+    /// Whether a read has found no bytes since the last flush.
+    is_reading: bool,
+    /// `Some` from a flush without such a read until hyper reads the stream again.
+    read_ahead: Option<ReadAhead>,
+    /// `Some` after the end of the input.
+    half_close: Option<HalfClose>,
     /// After the end of the input: how often hyper has asked for more since it last wrote.
-    idle_polls: Option<u8>,
+    idle_polls: u8,
+    /// How many bytes of the next response were sent as probes.
+    probed_len: usize,
     /// How many bytes are written, until those in [`Escaper::ZEROED`] are.
     written: usize,
-}
-
-/// The response in progress on a connection.
-#[derive(Default)]
-pub(super) struct PendingResponse {
-    /// Whether its request may wait for long.
-    may_wait: AtomicBool,
-}
-
-impl PendingResponse {
-    /// A response is in progress until the result is dropped.
-    pub(super) fn begin(self: &Arc<Self>, may_wait: bool) -> Weak<Self> {
-        self.may_wait.store(may_wait, Relaxed);
-        Arc::downgrade(self)
-    }
 }
 
 /// Watches a client while it takes fewer bytes than there are for it.
@@ -100,10 +90,13 @@ impl<'a, E: Escaper> Socket<'a, E> {
             growth: settings.budget.record(Purpose::Connections, 0),
             head_deadline: None,
             stall: Stall::default(),
-            pending: Arc::default(),
+            requests: Arc::default(),
             read_at: Instant::now(),
-            grace: None,
-            idle_polls: None,
+            is_reading: false,
+            read_ahead: None,
+            half_close: None,
+            idle_polls: 0,
+            probed_len: 0,
             written: 0,
         }
     }
@@ -119,29 +112,94 @@ impl<'a, E: Escaper> Socket<'a, E> {
         Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, "the head of a request is late")))
     }
 
-    /// At the end of the input, hyper cancels its request. But `nc` and its like end their input and still read. So hyper
-    /// learns of the end only when it has nothing to write, and owes no response.
-    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let is_idle = self.stall.0.is_none() && !self.owes_response(cx);
-        let polls = self.idle_polls.get_or_insert(0);
-        if *polls == IDLE_POLLS_MAX {
+    /// Reads from the stream. No bytes mean that the input has ended.
+    fn poll_stream(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.half_close.is_some() {
             return Poll::Ready(Ok(()));
         }
-        if is_idle {
-            *polls += 1;
+        let start = buf.filled().len();
+        let result = pin!((&mut self.stream).take(READ_LEN_MAX)).poll_read(cx, buf);
+        self.is_reading = result.is_pending();
+        match ready!(result) {
+            // HTTP shows by itself whether a request is whole, so TLS may end without `close_notify`.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
+            result => result?,
+        }
+        if buf.filled().len() == start {
+            self.half_close = Some(HalfClose::new(self.read_at));
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// At the end of the input, hyper cancels its requests. But `nc` and its like end their input and still read. So hyper
+    /// learns of the end only when it has nothing to write, and owes no response.
+    fn poll_end(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let half_close = self.half_close.as_mut().expect("the input has ended");
+        if self.idle_polls == IDLE_POLLS_MAX {
+            return Poll::Ready(Ok(()));
+        }
+        if !self.escaper.is_within_request() && half_close.is_owed(cx, &self.requests) {
+            if let Probe::Input(frame) = E::PROBE {
+                ready!(half_close.poll_probe(cx, &self.requests));
+                self.unread = Bytes::from_static(frame);
+                return self.take_unread(buf);
+            }
+        } else if self.stall.0.is_none() {
+            self.idle_polls += 1;
             cx.waker().wake_by_ref();
         }
         Poll::Pending
     }
 
-    /// Whether a client that has ended its input gets a response yet. It may also have gone, so no request may wait for long.
-    fn owes_response(&mut self, cx: &mut Context<'_>) -> bool {
-        if Arc::weak_count(&self.pending) == 0 || self.escaper.is_within_request() {
-            return false;
+    fn take_unread(&mut self, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let len = buf.remaining().min(self.unread.len()).min(READ_LEN_MAX as usize);
+        buf.put_slice(&self.unread.split_to(len));
+        if self.unread.is_empty() {
+            // An empty rest would keep the whole buffer.
+            self.unread = Bytes::new();
         }
-        let begin = || Box::pin(sleep_until(self.read_at + GRACE));
-        !self.pending.may_wait.load(Relaxed)
-            || self.grace.get_or_insert_with(begin).as_mut().poll(cx).is_pending()
+        Poll::Ready(Ok(()))
+    }
+
+    /// Looks for the end of the input while hyper does not.
+    fn read_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        while !self.is_reading && self.half_close.is_none() && !self.is_within_own_body() {
+            let (request, budget) = (self.requests.begun(), self.settings.budget);
+            let ahead = self.read_ahead.get_or_insert_with(|| ReadAhead::new(request, budget));
+            let mut bytes = [0; 2 << 10];
+            if ahead.poll_room(cx, request, self.unread.len() + bytes.len()) != Poll::Ready(true) {
+                break;
+            }
+            let mut buf = ReadBuf::new(&mut bytes);
+            if self.poll_stream(cx, &mut buf)?.is_ready() {
+                let mut unread = BytesMut::from(std::mem::take(&mut self.unread));
+                unread.extend_from_slice(&self.escaper.escape(buf.filled()));
+                self.unread = unread.freeze();
+            }
+        }
+        self.is_reading = false;
+        Ok(())
+    }
+
+    /// Whether the body of the request in progress is still arriving. hyper reads that as fast as the request takes it.
+    fn is_within_own_body(&self) -> bool {
+        let head = self.escaper.head();
+        self.escaper.is_within_request() && head.len == 0 && head.number <= self.requests.begun()
+    }
+
+    /// Probes a client with the first bytes of its response. Call this only when all earlier responses are written.
+    fn probe_with(&mut self, cx: &mut Context<'_>, start: &[u8]) -> io::Result<()> {
+        self.read_ahead(cx)?;
+        let Some(half_close) = &mut self.half_close else { return Ok(()) };
+        while let Some(byte) = start.get(self.probed_len..=self.probed_len)
+            && half_close.poll_probe(cx, &self.requests).is_ready()
+        {
+            if let Poll::Ready(len) = self.stream.as_mut().poll_write(cx, byte)? {
+                self.probed_len += len;
+                _ = self.stream.as_mut().poll_flush(cx)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes bytes that come before the end of [`Escaper::ZEROED`].
@@ -170,8 +228,8 @@ impl<'a, E: Escaper> Socket<'a, E> {
             return self.stall.poll(cx, self.settings.budget).map(Err);
         }
         self.stall.on_progress(self.settings.budget);
-        if let Some(polls @ ..IDLE_POLLS_MAX) = &mut self.idle_polls {
-            *polls = 0;
+        if self.half_close.is_some() && self.idle_polls < IDLE_POLLS_MAX {
+            self.idle_polls = 0;
             cx.waker().wake_by_ref();
         }
         result
@@ -186,17 +244,13 @@ impl<E: Escaper> AsyncRead for Socket<'_, E> {
     ) -> Poll<io::Result<()>> {
         let (this, start) = (self.get_mut(), buf.filled().len());
         while this.unread.is_empty() {
-            if this.idle_polls.is_none() {
-                match pin!((&mut this.stream).take(READ_LEN_MAX)).poll_read(cx, buf) {
-                    Poll::Pending => return this.poll_head_deadline(cx),
-                    // HTTP shows by itself whether a request is whole, so TLS may end without `close_notify`.
-                    Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {}
-                    Poll::Ready(result) => result?,
-                }
+            this.read_ahead = None;
+            if this.poll_stream(cx, buf)?.is_pending() {
+                return this.poll_head_deadline(cx);
             }
             let read = &buf.filled()[start..];
             if read.is_empty() {
-                return this.poll_end(cx);
+                return this.poll_end(cx, buf);
             }
             this.read_at = Instant::now();
             if CONNECTION_LEN / 2 <= read.len() {
@@ -210,8 +264,7 @@ impl<E: Escaper> AsyncRead for Socket<'_, E> {
             this.unread = escaped.into();
             buf.set_filled(start);
         }
-        buf.put_slice(&this.unread.split_to(buf.remaining().min(this.unread.len())));
-        Poll::Ready(Ok(()))
+        this.take_unread(buf)
     }
 }
 
@@ -229,6 +282,11 @@ impl<E: Escaper> AsyncWrite for Socket<'_, E> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.probed_len != 0 {
+            let len = self.probed_len.min(bufs.iter().map(|it| it.len()).sum());
+            self.probed_len -= len;
+            return Poll::Ready(Ok(len));
+        }
         if self.written < E::ZEROED.end {
             let result = self.poll_write_first(cx, bufs);
             return self.on_write(cx, result);
@@ -249,12 +307,19 @@ impl<E: Escaper> AsyncWrite for Socket<'_, E> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let result = self.stream.as_mut().poll_flush(cx);
+        let mut result = self.stream.as_mut().poll_flush(cx);
         if result.is_pending() || self.stall.0.take().is_some() {
-            self.on_write(cx, result)
-        } else {
-            result
+            result = self.on_write(cx, result);
         }
+        ready!(result)?;
+        // hyper flushes whenever its task runs, after it has written all that it has.
+        if let Probe::Output(start) = E::PROBE
+            && self.requests.lacks_head()
+            && self.idle_polls == 0
+        {
+            self.probe_with(cx, start)?;
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -268,9 +333,6 @@ const READ_LEN_MAX: u64 = (32 << 10) - 1;
 
 /// Up to this length, a copy of a response costs less than a write in two parts.
 const COPIED_LEN_MAX: usize = 2 << 10;
-
-/// A request that may wait, and need not, has its response within this time.
-const GRACE: Duration = Duration::from_millis(500);
 
 /// A body yields to other tasks between its pieces, so one poll without a write is not enough.
 const IDLE_POLLS_MAX: u8 = 6;

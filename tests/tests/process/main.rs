@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod abandoned;
 mod accidents;
 mod acl;
 mod addresses;

@@ -292,7 +292,7 @@ pub enum Error {
     #[error("this request needs a later release: all servers must be upgraded and running")]
     NeedsUpgrade,
 
-    /// The answer to an agent that asks what became of a write. No client gets it.
+    /// The answer to an agent that asks what became of a write. A client gets it only if it has ended its input.
     #[error("the write was not executed")]
     NotExecuted,
 

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::{Escaper, NextHead, escaped};
+use super::{Escaper, NextHead, Probe, escaped};
 
 #[derive(Default)]
 pub(crate) struct Http1Escaper {
@@ -31,6 +31,8 @@ enum Line {
 }
 
 impl Escaper for Http1Escaper {
+    const PROBE: Probe = Probe::Output(b"HTTP/1.");
+
     fn escape<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         let (mut out, mut copied, mut end) = (Vec::new(), 0, 0);
         loop {

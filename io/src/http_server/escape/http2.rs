@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use httlib_huffman::DecoderSpeed;
 
-use super::{Escaper, NextHead, escaped};
+use super::{Escaper, NextHead, Probe, escaped};
 
 pub(crate) struct Http2Escaper {
     /// The bytes to pass over before the next frame.
@@ -41,6 +41,9 @@ impl Default for Http2Escaper {
 impl Escaper for Http2Escaper {
     /// The value of the first setting in hyper's first frame, which is the size of the table.
     const ZEROED: Range<usize> = HEADER_LEN + 2..HEADER_LEN + 6;
+
+    /// A PING frame (RFC 9113, section 6.7).
+    const PROBE: Probe = Probe::Input(b"\0\0\x08\x06\0\0\0\0\0tribune?");
 
     fn escape<'a>(&mut self, mut bytes: &'a [u8]) -> Cow<'a, [u8]> {
         let mut out = Vec::with_capacity(bytes.len());
@@ -81,6 +84,10 @@ impl Escaper for Http2Escaper {
 
     fn head(&self) -> NextHead {
         self.head
+    }
+
+    fn is_within_request(&self) -> bool {
+        self.head.len != 0 || self.opaque != 0 || !self.frame.is_empty()
     }
 }
 

@@ -19,15 +19,24 @@ pub(super) trait Escaper: Default + Unpin {
     /// The positions in hyper's output at which the client gets zeros instead.
     const ZEROED: Range<usize> = 0..0;
 
+    /// How the connection finds out whether a client that has ended its input has gone.
+    const PROBE: Probe;
+
     /// Takes the next bytes of the client, and returns those for hyper. They are borrowed if they are the same.
     fn escape<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]>;
 
     fn head(&self) -> NextHead;
 
     /// Whether a request has begun, and its end has not arrived.
-    fn is_within_request(&self) -> bool {
-        self.head().len != 0
-    }
+    fn is_within_request(&self) -> bool;
+}
+
+/// The bytes for the probes of a protocol.
+pub(super) enum Probe {
+    /// Each response begins with these. Each probe sends one of them early.
+    Output(&'static [u8]),
+    /// hyper gets this frame as if from the client, and answers it.
+    Input(&'static [u8]),
 }
 
 /// The head of a request while it arrives.

@@ -146,3 +146,31 @@ async fn a_compressed_answer_varies_by_its_encoding_despite_a_configured_header(
         client.sender.send_request(request.body(()).unwrap(), true).unwrap().0.await.unwrap();
     assert_eq!(Vec::from_iter(response.headers().get_all("vary")), ["Origin", "Accept-Encoding"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_input_cancels_a_stream_only_if_the_client_has_gone() {
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let write = b"\0\0\x10\x01\x05\0\0\0\x01\x02\x03PUT\x86\x04\x08/v1/kv/a";
+    for has_gone in [false, true] {
+        let (api, mut queue) = api(&Store::default());
+        let mut client = open(api, 64 << 10, ()).0;
+        client.write_all(&[&preface[..], write].concat()).await.unwrap();
+        client.shutdown().await.unwrap();
+        let Some(ToAgent::Request { client: reply, .. }) = queue.recv().await else {
+            panic!("the agent has got no request");
+        };
+        sleep(Duration::from_millis(50)).await;
+        assert!(matches!(queue.try_recv(), Ok(ToAgent::StopRetrying(_))));
+        if has_gone {
+            drop(client);
+            sleep(Duration::from_millis(60)).await;
+            assert!(reply.is_closed());
+            continue;
+        }
+        sleep(Duration::from_secs(5)).await;
+        reply.send(Ok(Response::text(200, "done").into())).unwrap();
+        let mut frames = Vec::new();
+        client.read_to_end(&mut frames).await.unwrap();
+        assert!(frames.windows(4).any(|it| it == b"done"), "{}", frames.escape_ascii());
+    }
+}

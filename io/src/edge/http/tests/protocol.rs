@@ -264,3 +264,75 @@ async fn the_end_of_the_input_cancels_only_a_request_that_waits_for_long() {
         assert_eq!(answer.ends_with("true"), is_answered, "{query}: {answer}");
     }
 }
+
+/// Sends a write and further bytes. Returns the client, the agent's queue, and the means to reply.
+async fn begin_write(
+    more: &str,
+) -> (DuplexStream, mpsc::UnboundedReceiver<ToAgent>, crate::handle::Client) {
+    let (api, mut queue) = api(&Store::default());
+    let mut client = open(api, 8 << 20, ()).0;
+    let request = format!("PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nb{more}");
+    client.write_all(request.as_bytes()).await.unwrap();
+    let Some(ToAgent::Request { client: reply, .. }) = queue.recv().await else {
+        panic!("the agent has got no request");
+    };
+    (client, queue, reply)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_closes_its_connection_cancels_its_write() {
+    let write =
+        |len| format!("PUT /v1/kv/b HTTP/1.1\r\nContent-Length: {len}\r\n\r\n{}", "b".repeat(len));
+    let (long, many) = (write(400_000), write(1_000).repeat(500));
+    for more in ["", "\r\n", "GET /v1/kv/a HTTP/1.1\r\n\r\n", &long, &long[..5_000], &many] {
+        for (patience, end) in [(0, 110), (300, 305), (20_000, 20_005)] {
+            let (client, _queue, reply) = begin_write(more).await;
+            sleep(Duration::from_millis(patience)).await;
+            assert!(!reply.is_closed());
+            drop(client);
+            sleep(Duration::from_millis(end - patience)).await;
+            assert!(reply.is_closed(), "{} more bytes, after {patience} ms", more.len());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_half_closed_client_gets_the_whole_response_of_its_one_attempt() {
+    for (more, millis) in [("", 10), ("", 150), ("", 25_000), ("\n", 150)] {
+        let (mut client, mut queue, reply) = begin_write(more).await;
+        client.shutdown().await.unwrap();
+        sleep(Duration::from_millis(millis)).await;
+        assert!(matches!(queue.try_recv(), Ok(ToAgent::StopRetrying(_))));
+        reply.send(Ok(Response::text(200, "true").into())).unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("true"), "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_were_read_ahead_are_answered_in_order() {
+    let write =
+        format!("PUT /v1/kv/b HTTP/1.1\r\nContent-Length: 50000\r\n\r\n{}", "b".repeat(50_000));
+    let (mut client, mut queue, mut reply) = begin_write(&write.repeat(9)).await;
+    client.shutdown().await.unwrap();
+    for n in 0..10 {
+        sleep(Duration::from_millis(300)).await;
+        reply.send(Ok(Response::text(200, format!("<{n}>")).into())).unwrap();
+        reply = loop {
+            match queue.recv().await {
+                Some(ToAgent::Request { client, .. }) => break client,
+                Some(_) => {}
+                None => break tokio::sync::oneshot::channel().0,
+            }
+        };
+    }
+    let mut answers = String::new();
+    client.read_to_string(&mut answers).await.unwrap();
+    let answers: Vec<_> = answers.split("HTTP/1.1 200 OK\r\n").skip(1).collect();
+    assert_eq!(answers.len(), 10);
+    assert!(
+        answers.iter().enumerate().all(|(n, it)| it.ends_with(&format!("<{n}>"))),
+        "{answers:?}"
+    );
+}

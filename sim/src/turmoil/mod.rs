@@ -16,6 +16,8 @@ pub mod disk;
 pub mod dns_client;
 pub mod fault;
 pub mod host;
+#[doc(hidden)]
+pub mod impatient;
 pub mod net;
 pub mod oracle;
 pub mod outage;

@@ -8,7 +8,7 @@ use tribune_base::time::Duration;
 use super::cluster::{SCENARIOS, Scenario};
 use super::tap::Tap;
 use super::wan::{Progress, Run, Size, WAN_SCENARIOS, WanScenario};
-use super::{datacenter, outage, overload, scenario, xds};
+use super::{datacenter, impatient, outage, overload, scenario, xds};
 use crate::swarm::each_seed;
 
 /// The result of a run of any scenario.
@@ -31,6 +31,7 @@ pub fn all() -> Vec<(&'static str, String)> {
     let single = [
         ("crash", "a server loses power repeatedly".to_owned()),
         (DATACENTER, "three servers and five client agents: crashes, failed checks".to_owned()),
+        (IMPATIENT, "clients give up their writes during faults, and write again".to_owned()),
         (OUTAGE, "a client agent loses its servers, and answers what it knew".to_owned()),
         (OUTAGE_TLS, "the same with access control, and TLS between all agents".to_owned()),
         (OVERLOAD, "large requests and stalled clients exhaust small memory budgets".to_owned()),
@@ -71,6 +72,7 @@ pub fn run(
     let outcome = panic::catch_unwind(|| match Scenario::find(name) {
         Some(scenario) => scenario.run(seed),
         None if name == DATACENTER => datacenter::run(seed),
+        None if name == IMPATIENT => impatient::run(seed),
         None if name == OUTAGE => outage::run(seed),
         None if name == OUTAGE_TLS => outage::run_with_tls(seed),
         None if name == OVERLOAD => overload::run(seed),
@@ -153,6 +155,9 @@ impl Swarm<'_> {
 
 /// The name of the scenario with servers and client agents.
 const DATACENTER: &str = "datacenter";
+
+/// The name of the scenario with clients that give up.
+const IMPATIENT: &str = "impatient";
 
 /// The name of the scenario with a client agent without servers.
 const OUTAGE: &str = "outage";

@@ -1,0 +1,19 @@
+//! Clients that give their writes up.
+
+use tribune_sim::turmoil::impatient;
+
+use crate::for_each_seed;
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn an_abandoned_write_overwrites_no_later_one() {
+    for_each_seed(50, |seed| assert!(20 < impatient::run(seed).acknowledged));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn the_planted_bug_that_continues_an_abandoned_write_is_caught() {
+    let bugs = [(tribune_base::bug::Bug::X05, "KV-5")];
+    crate::assert_caught("tests/seeds/impatient.txt", impatient::run, &bugs);
+}

@@ -1,11 +1,14 @@
 //! A client agent's part in the [saved cache](crate::saved_cache).
 
+use std::{io, iter};
+
 use tribune_api::diagnosis::{Finding, Severity};
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
 use crate::client::saved_cache::{
-    self, CacheChange, CacheJob, CacheScope, Contents, PATH, SavedAnswer, SavedToken, Schedule,
+    self, CacheChange, CacheFile, CacheFileError, CacheJob, CacheScope, Head, PATH, Reader,
+    SavedAnswer, SavedToken, Schedule,
 };
 use crate::event::Event;
 
@@ -26,33 +29,61 @@ impl Agent {
     /// Makes this client agent save its cache, and restores what the `file` has. Returns the last answers, for the
     /// [store](crate::fallback::Store::restore) of the shell. Call this before the first request.
     pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) -> Vec<SavedAnswer> {
+        let mut file = file.map(io::Cursor::new);
+        self.restore_cache_from(scope, saved_cache::AGE_MAX, file.as_mut().map(|it| it as _))
+    }
+
+    /// The same without a copy of the file in memory. The restored views end when they have the age `age_max`.
+    #[doc(hidden)]
+    pub fn restore_cache_from(
+        &mut self,
+        scope: CacheScope,
+        age_max: Duration,
+        file: Option<&mut dyn CacheFile>,
+    ) -> Vec<SavedAnswer> {
         self.saving.scope = scope;
         let Some(file) = file.filter(|_| scope != CacheScope::Off) else { return Vec::new() };
         // The new file lacks what this agent may no longer use.
         self.saving.schedule.on_change(Some(CacheChange::Names));
-        let contents = match Contents::decode(&self.cx, file) {
-            Ok(contents) => contents,
-            Err(reason) => {
-                let problem =
-                    format!("The file {PATH} in the data directory {reason}, and is ignored.");
-                let advice = "The agent fills its cache again from its servers.";
-                let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
-                self.cx.event(Event::Found(Box::new(finding)));
-                return Vec::new();
+        self.read_cache(age_max, file).unwrap_or_else(|reason| {
+            let problem =
+                format!("The file {PATH} in the data directory {reason}, and is ignored.");
+            let advice = "The agent fills its cache again from its servers.";
+            let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
+            self.cx.event(Event::Found(Box::new(finding)));
+            Vec::new()
+        })
+    }
+
+    fn read_cache(
+        &mut self,
+        age_max: Duration,
+        file: &mut dyn CacheFile,
+    ) -> Result<Vec<SavedAnswer>, CacheFileError> {
+        let (Head { confirmation, .. }, mut reader) = Reader::open(&self.cx, file)?;
+        let (scope, nearby) = (self.saving.scope, (&self.membership, self.local.services()));
+        let age = saved_cache::age(confirmation.at, self.cx.wall());
+        let until = self.cx.now() + age_max.saturating_sub(age);
+        let subjects = iter::from_fn(|| reader.next_subject());
+        let mut subjects = subjects.filter(|it| scope.covers(&it.subject)).peekable();
+        let has_subjects = subjects.peek().is_some();
+        if has_subjects {
+            if age_max <= age {
+                return Err(CacheFileError::Expired);
             }
-        };
-        let Contents { confirmation, mut subjects, answers, tokens, .. } = contents;
-        subjects.retain(|it| scope.covers(&it.subject));
-        if !subjects.is_empty() || !answers.is_empty() {
-            let nearby = (&self.membership, self.local.services());
-            self.lookups.restore(&mut self.cx, nearby, confirmation, subjects);
+            self.lookups.restore(&mut self.cx, nearby, confirmation, until, &mut subjects);
+        }
+        drop(subjects);
+        let (answers, tokens) = reader.finish()?;
+        if !has_subjects && !answers.is_empty() {
+            self.lookups.restore(&mut self.cx, nearby, confirmation, until, &mut iter::empty());
         }
         for saved in &tokens {
             self.tokens.add_to_watch(saved.token);
         }
         self.saving.tokens = tokens;
         self.review_restored_tokens();
-        answers
+        Ok(answers)
     }
 
     /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
@@ -94,7 +125,7 @@ impl Agent {
         let problem =
             format!("{node} cannot write the file {PATH} in its data directory: {error}.");
         let advice =
-            "Check the disk. After a restart without servers, the agent may not know its names.";
+            "Check the disk. After a restart without servers, the agent will not know its names.";
         Some(Severity::Warning.finding("cache_unsaved", node, problem, advice))
     }
 
@@ -127,12 +158,13 @@ impl Agent {
     }
 
     fn cache_job(&mut self) -> CacheJob {
-        let Self { cx, tokens, lookups, saving, .. } = self;
+        let Self { cx, tokens, lookups, saving, local, .. } = self;
         saving.schedule.on_change(lookups.take_change(saving.scope));
         let tokens = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
         CacheJob {
-            contents: Contents::new(cx, lookups.confirmation(cx), tokens),
-            subjects: lookups.to_saved(saving.scope),
+            head: Head::new(cx, lookups.confirmation(cx)),
+            subjects: lookups.to_saved(saving.scope, local.services()),
+            tokens,
             has_revocation: saving.schedule.begin() == CacheChange::Revocation,
         }
     }

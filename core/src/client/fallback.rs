@@ -150,6 +150,8 @@ pub(crate) struct Entry {
     pub(crate) asked: Instant,
     /// The age at that time. It is not zero if an earlier run of the agent has asked.
     initial_age: Duration,
+    /// When it becomes too old for any lookup, if it is from an earlier run.
+    expires: Instant,
     is_empty: bool,
     len: usize,
     /// When the servers have last failed to answer, or were last asked since then.
@@ -306,8 +308,15 @@ impl<K: Key> Store<K> {
             Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() };
         self.len += len;
         self.empty_len += if is_empty { len } else { 0 };
-        let entry =
-            Entry { response, asked, initial_age: Duration::ZERO, is_empty, len, failed: None };
+        let entry = Entry {
+            response,
+            asked,
+            initial_age: Duration::ZERO,
+            expires: Instant::NEVER,
+            is_empty,
+            len,
+            failed: None,
+        };
         self.entries.insert(key.clone(), entry);
         // Clients that alternate between formats replace each other's entries.
         let is_new_name = is_new && self.entries.len() != count;
@@ -365,6 +374,9 @@ impl Entry {
     }
 
     fn age(&self, now: Instant) -> Duration {
+        if self.expires <= now {
+            return Duration::MAX;
+        }
         now.since(self.asked).saturating_add(self.initial_age)
     }
 }

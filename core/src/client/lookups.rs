@@ -51,6 +51,8 @@ pub(crate) struct Lookups {
     /// The contact as it was last published, and the number of such changes.
     published: (Contact, u64),
     hearing: Hearing,
+    /// When the views from an earlier run become too old, unless a server has updated them.
+    restored_until: Option<Instant>,
     /// While the views may lack changes of this agent's services: the last change that they show, and when they stop
     /// showing any although the catalog lacks some.
     own: Option<(ChangeSeq, Instant)>,
@@ -316,6 +318,9 @@ impl Lookups {
             self.link.cut_off();
         }
         self.off_until.take_if(|it| *it <= now);
+        if self.restored_until.take_if(|it| *it <= now).is_some() {
+            self.table.drop_restored();
+        }
         if self.next_sweep <= now && self.table.may_expire() {
             self.next_sweep = now + SWEEP;
             let is_watched = |view| self.by_view.range(requests_of(view)).next().is_some();
@@ -329,20 +334,23 @@ impl Lookups {
             self.deadlines.first().map(|it| it.0),
             self.patience_ends,
             self.off_until,
+            self.restored_until,
             self.table.may_expire().then_some(self.next_sweep),
             (self.table.len() != 0).then(|| self.link.poll_timeout()),
         ];
         times.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
 
-    /// Adds the views of an earlier run.
+    /// Adds the views of an earlier run. Unless a server updates them, they end at `until`.
     pub(crate) fn restore(
         &mut self,
         cx: &mut Cx,
         nearby: Nearby<'_>,
         confirmation: Confirmation,
-        subjects: Vec<SavedSubject>,
+        until: Instant,
+        subjects: &mut dyn Iterator<Item = SavedSubject>,
     ) {
+        self.restored_until = Some(until);
         let (now, size_max) = (cx.now(), cx.config().context.views_max);
         self.link.restore(cx, confirmation);
         self.link.joins_until = now + patience(cx);
@@ -358,8 +366,12 @@ impl Lookups {
         self.link.confirmation(cx)
     }
 
-    pub(crate) fn to_saved(&self, scope: CacheScope) -> Vec<(Excerpt, Vec<SavedView>)> {
-        self.table.to_saved(scope)
+    pub(crate) fn to_saved(
+        &self,
+        scope: CacheScope,
+        local: &LocalServices,
+    ) -> Vec<(Excerpt, Vec<SavedView>)> {
+        self.table.to_saved(scope, local)
     }
 
     /// How the views in this scope have changed since the last call.

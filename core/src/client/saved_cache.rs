@@ -2,35 +2,40 @@
 //!
 //! ```text
 //!   start:  file ──> Agent::restore_cache ──> the last answers, for the shell
-//!   later:  Agent::poll_cache_job ──> CacheJob::encode, on another thread ──> file ──> Agent::on_cache_saved
+//!   later:  Agent::poll_cache_job ──> CacheJob::write, on another thread ──> file ──> Agent::on_cache_saved
 //! ```
 //!
 //! # What holds
 //!
 //! * The file has the digests of tokens, and never their secrets.
-//! * What the file restores answers only while no server does, and under the rules of any outage. Its age goes on counting.
-//! * After a token has lost rows, the file is replaced at once. If that fails, the shell removes it.
-//! * A file that is damaged, or from another agent or cluster, is ignored with a warning.
-//!
-//! # The format
-//!
-//! The file has the struct `Contents` in CBOR, and then the CRC-32 of those bytes in big-endian order.
+//! * What the file restores answers only while no server does, and under the rules of any outage. Its age goes on counting,
+//!   up to a limit.
+//! * After a token has lost rows, the file is replaced at once. If a save fails, the shell removes the file.
+//! * A file that is damaged, too old, or from another agent or cluster, is ignored with a warning.
 
+mod file;
 mod schedule;
+
+use std::io;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_api::http::Response;
-use tribune_base::cbor;
-use tribune_base::id::{ClusterId, Index, NodeId};
+use tribune_base::id::{ClusterId, Index};
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::excerpt::{Excerpt, Subject, Update};
 
+#[doc(hidden)]
+pub use self::file::CacheFile;
+pub(crate) use self::file::{CacheFileError, Head, Reader};
 pub(crate) use self::schedule::Schedule;
 use super::fallback::dns::AnswerKey;
-use crate::cx::Cx;
 use crate::subscription::Grant;
+
+/// The default of the age up to which restored views answer.
+#[doc(hidden)]
+pub const AGE_MAX: Duration = Duration::from_hours(72);
 
 /// The path of the file in the data directory.
 pub const PATH: &str = "cache/lookups";
@@ -61,10 +66,11 @@ pub enum CacheChange {
 /// The cache at one moment, which is to be saved.
 #[derive(Debug)]
 pub struct CacheJob {
-    /// Still without rows and answers.
-    pub(crate) contents: Contents,
+    pub(crate) head: Head,
     pub(crate) subjects: Vec<(Excerpt, Vec<SavedView>)>,
-    /// Whether the old file has to be removed if it cannot be replaced.
+    /// The tokens of the last answers. A view has its own [`Grant`].
+    pub(crate) tokens: Vec<SavedToken>,
+    /// Whether a token has lost rows that the old file has.
     pub has_revocation: bool,
 }
 
@@ -78,40 +84,6 @@ pub struct SavedAnswer {
     /// When the servers were asked.
     #[n(2)]
     pub(crate) asked: WallTime,
-}
-
-/// All that the file has.
-#[derive(Debug, Decode, Encode)]
-#[cbor(map)]
-pub(crate) struct Contents {
-    /// A release ignores a file with a greater one.
-    #[n(1)]
-    version: u64,
-    #[n(2)]
-    owner: Owner,
-    /// Whether access control was on.
-    #[n(3)]
-    has_acl: bool,
-    #[n(4)]
-    pub(crate) confirmation: Confirmation,
-    #[n(5)]
-    pub(crate) subjects: Vec<SavedSubject>,
-    #[n(6)]
-    pub(crate) answers: Vec<SavedAnswer>,
-    /// The tokens of those answers. A view has its own [`Grant`].
-    #[n(7)]
-    pub(crate) tokens: Vec<SavedToken>,
-}
-
-/// The agent that has written a file.
-#[derive(Debug, Decode, Encode, Eq, PartialEq)]
-struct Owner {
-    #[n(0)]
-    node: NodeId,
-    #[n(1)]
-    datacenter: String,
-    #[n(2)]
-    origin: Option<ClusterId>,
 }
 
 /// What a server has last said about the views.
@@ -160,19 +132,6 @@ pub(crate) struct SavedToken {
     pub(crate) expires: Option<WallTime>,
 }
 
-/// Why an agent does not use a file.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(crate) enum CacheFileError {
-    #[error("is damaged")]
-    Damaged,
-    #[error("is from a later release")]
-    Later,
-    #[error("belongs to another agent or cluster")]
-    Foreign,
-    #[error("is from before access control was turned on")]
-    Unguarded,
-}
-
 impl CacheScope {
     pub(crate) fn covers(self, subject: &Subject) -> bool {
         let is_discovery = matches!(subject, Subject::Service(_) | Subject::Node(_));
@@ -182,69 +141,25 @@ impl CacheScope {
 
 impl CacheJob {
     /// Returns the content of the file. This takes about as long as to encode a snapshot of that size.
-    pub fn encode(self, mut answers: Vec<SavedAnswer>) -> Bytes {
-        let mut contents = self.contents;
-        for (excerpt, views) in self.subjects {
-            let subject = excerpt.subject().clone();
-            let rows = Update::whole(excerpt.state(), &subject, usize::MAX);
-            contents.subjects.extend(rows.map(|rows| SavedSubject { subject, rows, views }));
-        }
-        let tokens = &mut contents.tokens;
-        tokens.retain(|it| answers.iter().any(|answer| answer.key.token() == it.token));
-        // The agent would not learn when such a token ends.
-        answers.retain(|answer| {
-            !contents.has_acl || tokens.iter().any(|it| it.token == answer.key.token())
-        });
-        contents.answers = answers;
+    pub fn encode(self, answers: Vec<SavedAnswer>) -> Bytes {
         let mut bytes = Vec::new();
-        cbor::encode_to(&mut bytes, &contents);
-        bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
+        self.write(answers, &mut bytes).expect("writing to memory does not fail");
         bytes.into()
     }
-}
 
-impl Contents {
-    /// A file of this agent without rows and answers.
-    pub(crate) fn new(cx: &Cx, confirmation: Confirmation, tokens: Vec<SavedToken>) -> Self {
-        Self {
-            version: VERSION,
-            owner: Owner::of(cx),
-            has_acl: cx.acl().is_on(),
-            confirmation,
-            subjects: Vec::new(),
-            answers: Vec::new(),
-            tokens,
-        }
-    }
-
-    /// Reads a file for this agent.
-    pub(crate) fn decode(cx: &Cx, file: &[u8]) -> Result<Self, CacheFileError> {
-        #[derive(Decode)]
-        #[cbor(map)]
-        struct Version(#[n(1)] u64);
-
-        let (bytes, checksum) = file.split_last_chunk().ok_or(CacheFileError::Damaged)?;
-        if crc32fast::hash(bytes) != u32::from_be_bytes(*checksum) {
-            return Err(CacheFileError::Damaged);
-        }
-        if cbor::decode(bytes).is_ok_and(|Version(it)| VERSION < it) {
-            return Err(CacheFileError::Later);
-        }
-        let contents: Self = cbor::decode(bytes).or(Err(CacheFileError::Damaged))?;
-        if contents.owner != Owner::of(cx) {
-            Err(CacheFileError::Foreign)
-        } else if cx.acl().is_on() && !contents.has_acl {
-            Err(CacheFileError::Unguarded)
-        } else {
-            Ok(contents)
-        }
-    }
-}
-
-impl Owner {
-    fn of(cx: &Cx) -> Self {
-        let config = cx.config();
-        Self { node: config.id, datacenter: config.datacenter.clone(), origin: cx.origin }
+    /// The same without a copy in memory. Returns the length of the file.
+    #[doc(hidden)]
+    pub fn write(
+        mut self,
+        mut answers: Vec<SavedAnswer>,
+        file: &mut dyn io::Write,
+    ) -> io::Result<usize> {
+        self.tokens.retain(|it| answers.iter().any(|answer| answer.key.token() == it.token));
+        // The agent would not learn when such a token ends.
+        answers.retain(|answer| {
+            !self.head.has_acl || self.tokens.iter().any(|it| it.token == answer.key.token())
+        });
+        file::write(self, &answers, file)
     }
 }
 
@@ -257,5 +172,3 @@ pub(crate) const fn age(then: WallTime, now: WallTime) -> Duration {
 pub(crate) fn before(now: WallTime, age: Duration) -> WallTime {
     WallTime(now.0.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
 }
-
-const VERSION: u64 = 1;

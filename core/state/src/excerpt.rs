@@ -300,6 +300,14 @@ impl Excerpt {
         Self { subject, state: Snapshot::default() }
     }
 
+    /// The same excerpt with the row of a node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_node(mut self, node: Node) -> Self {
+        self.state.catalog.copy_node(node);
+        self
+    }
+
     /// The rows. The index of this state is that of the last update.
     pub const fn state(&self) -> &Snapshot {
         &self.state
@@ -313,6 +321,29 @@ impl Excerpt {
     /// Whether the subject has no rows.
     pub fn is_empty(&self) -> bool {
         self.state.node_count() + self.state.key_count() == 0
+    }
+
+    /// An update that makes another excerpt equal to this one. It is no longer than the rows are in memory.
+    #[doc(hidden)]
+    pub fn to_update(&self) -> Update {
+        let (state, subject) = (&self.state, &self.subject);
+        let Subject::Service(name) = subject else {
+            return Update::whole(state, subject, usize::MAX).expect("it has no limit");
+        };
+        // Each instance replaces the row and the checks of its node, so only the last one of a node needs them.
+        let mut instances = state.all().health_from(name, Position::default()).peekable();
+        let mut rows = Vec::new();
+        while let Some(instance) = instances.next() {
+            let bare_node = Node { name: instance.node.name.clone(), ..Node::default() };
+            let mut instance: HealthInstance<'_> = instance;
+            if instances.peek().is_some_and(|it| it.node.name == bare_node.name) {
+                instance.checks.retain(|it| !it.is_of_node());
+                instance.node = &bare_node;
+            }
+            cbor::encode_to(&mut rows, &Row::Instance(instance));
+        }
+        let empty = Update::new(state, subject, Box::new(std::iter::empty()), 0);
+        Update { rows: rows.into(), ..empty.expect("it has no rows") }
     }
 
     /// Applies an update. Unless it is whole, the excerpt must have all changes from before it.

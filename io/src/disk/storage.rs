@@ -1,7 +1,7 @@
 //! Files of an agent besides the log: its own registrations, and snapshots of the replicated state.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -24,6 +24,20 @@ pub trait Storage: Clone + Send + Sync + 'static {
         &self,
         writes: Vec<(String, Option<Bytes>)>,
     ) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Replaces a file with the bytes that `write` produces, on a thread that may take long. Returns its result.
+    #[doc(hidden)]
+    fn save_with(
+        &self,
+        name: &str,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<usize> + Send + 'static,
+    ) -> impl Future<Output = io::Result<usize>> + Send {
+        async move {
+            let mut bytes = Vec::new();
+            let len = write(&mut bytes)?;
+            self.save(vec![(name.to_owned(), Some(bytes.into()))]).await.map(|()| len)
+        }
+    }
 
     /// Writes a snapshot, and returns its size in bytes when it is durable.
     fn save_snapshot(
@@ -162,6 +176,19 @@ impl Storage for FileStorage {
         .await
     }
 
+    async fn save_with(
+        &self,
+        name: &str,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<usize> + Send + 'static,
+    ) -> io::Result<usize> {
+        let path = self.dir.join(name);
+        blocking(move || {
+            let len = replace_with(&path, write)?;
+            sync_dir(path.parent().unwrap_or(&path)).map(|()| len)
+        })
+        .await
+    }
+
     async fn save_snapshot(&self, meta: SnapshotMeta, state: Snapshot) -> io::Result<u64> {
         let dir = self.dir.join(SNAPSHOTS);
         blocking(move || {
@@ -253,16 +280,27 @@ impl NoStorage {
 ///
 /// The disk failed or is full. The file then has its old content.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_with(path, |file| file.write_all(content))
+}
+
+fn replace_with<T>(
+    path: &Path,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+) -> io::Result<T> {
     if let Some(folder) = path.parent() {
         private::create_folder(folder)?;
     }
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(UNFINISHED);
     let unfinished = PathBuf::from(unfinished);
-    let mut file = private::create(&unfinished)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&unfinished, path)
+    let mut file = BufWriter::new(private::create(&unfinished)?);
+    let written = write(&mut file).and_then(|it| {
+        file.flush()?;
+        file.get_ref().sync_all().map(|()| it)
+    });
+    // The rest of a long file would keep the disk full.
+    let result = written.inspect_err(|_| _ = fs::remove_file(&unfinished))?;
+    fs::rename(&unfinished, path).map(|()| result)
 }
 
 /// Removes a file if it exists.

@@ -1,24 +1,38 @@
 //! Writes the [saved cache](saved_cache) of a client agent, on other threads.
 
-use tokio::task::{JoinHandle, spawn_blocking};
+use std::io;
+
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::warn;
 use tribune_base::time::Duration;
-use tribune_core::saved_cache::{self, CacheJob, CacheScope};
+use tribune_core::saved_cache::{self, CacheFile, CacheJob, CacheScope};
 
 use super::{Checks, Driver, Storage};
 use crate::disk::wal::Wal;
-use crate::handle::{AgentHandle, ToAgent};
+use crate::handle::ToAgent;
 use crate::net::Net;
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Makes a client agent save its cache, and restores what the `file` has. Call this before [`run`](Self::run).
     pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) {
-        let answers = self.agent.restore_cache(scope, file);
+        let mut file = file.map(io::Cursor::new);
+        self.restore_cache_from(scope, saved_cache::AGE_MAX, file.as_mut().map(|it| it as _));
+    }
+
+    /// The same without a copy of the file in memory. The restored views end when they have the age `age_max`.
+    #[doc(hidden)]
+    pub fn restore_cache_from(
+        &mut self,
+        scope: CacheScope,
+        age_max: Duration,
+        file: Option<&mut dyn CacheFile>,
+    ) {
+        let answers = self.agent.restore_cache_from(scope, age_max, file);
         let (view, now) = (self.agent.view(), self.clock.now());
         let messages = self.messages();
         let on_change = move |it| _ = messages.send(ToAgent::AnswersChanged(it));
-        self.handle.shared().edge.restore_answers(answers, &view, now, on_change);
+        self.handle.shared().edge.restore_answers(age_max, answers, &view, now, on_change);
     }
 
     /// Starts a save, if one is due.
@@ -47,26 +61,19 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let (storage, agent, messages) =
             (self.storage.clone(), self.handle.clone(), self.messages());
         self.edge.spawn(async move {
-            let has_revocation = job.has_revocation;
-            let result = write(&storage, agent, job).await;
+            let write = move |file: &mut dyn io::Write| {
+                job.write(agent.shared().edge.save_answers(&agent.view(), agent.now()), file)
+            };
+            let result = storage.save_with(saved_cache::PATH, write).await;
+            // The old file would bring back what has changed since.
             if result.is_err()
-                && has_revocation
                 && let Err(error) = storage.save(vec![(saved_cache::PATH.to_owned(), None)]).await
             {
                 warn!(%error, "cannot delete {}: delete it before the next start", saved_cache::PATH);
             }
-            _ = messages.send(ToAgent::CacheSaved(result));
+            _ = messages.send(ToAgent::CacheSaved(result.map_err(|it| it.to_string())));
         })
     }
-}
-
-/// Returns the length of the new file.
-async fn write(storage: &impl Storage, agent: AgentHandle, job: CacheJob) -> Result<usize, String> {
-    let encode = move || job.encode(agent.shared().edge.save_answers(&agent.view(), agent.now()));
-    let bytes = spawn_blocking(encode).await.map_err(|it| it.to_string())?;
-    let len = bytes.len();
-    let saved = storage.save(vec![(saved_cache::PATH.to_owned(), Some(bytes))]).await;
-    saved.map(|()| len).map_err(|it| it.to_string())
 }
 
 const LAST_SAVE_MAX: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use tribune_api::agent::XdsList;
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::http::Response;
 use tribune_api::traffic::Traffic;
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 use tribune_core::admission::{HeldLists, SpareRequests};
 use tribune_core::request::dns::AnswerKey;
 use tribune_core::saved_cache::{CacheChange, SavedAnswer};
@@ -84,12 +84,13 @@ impl EdgeState {
     /// Adds the last answers for DNS of an earlier run, and reports later changes.
     pub(crate) fn restore_answers(
         &self,
+        age_max: Duration,
         answers: Vec<SavedAnswer>,
         view: &View,
         now: Instant,
         on_change: impl Fn(CacheChange) + Send + Sync + 'static,
     ) {
-        self.dns_fallback.change(|it| it.restore(answers, view, now));
+        self.dns_fallback.change(|it| it.restore_within(age_max, answers, view, now));
         _ = self.dns_fallback.on_change.set(ChangeListener(Box::new(on_change)));
     }
 

@@ -306,8 +306,8 @@ fn spawn<S: Storage>(
             };
             let (mut driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
             driver.set_engine(engine);
-            if let Some(SavedCache { scope, file }) = cache {
-                driver.restore_cache(scope, file.as_deref());
+            if let Some(SavedCache { scope, age_max, mut file }) = cache {
+                driver.restore_cache_from(scope, age_max, file.as_mut().map(|it| it as _));
             }
             // The main thread waits for both values.
             let _ = started.send(Ok(handle));

@@ -65,7 +65,7 @@ fn the_data_and_the_backup_of_format_4_open() {
 /// The archive has the data directory of a client agent that was killed. Its last answer for a prepared query has expired.
 #[test]
 fn the_saved_cache_of_version_1_opens() {
-    let settings = r#"-hcl=cache { persist = "all" } dns_config { max_stale = "876000h" }"#;
+    let settings = r#"-hcl=cache { persist = "all" max_age = "876000h" } dns_config { max_stale = "876000h" }"#;
     let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1", settings]);
     tar(&client, "-xzf", "cache-1", &[]);
     client.spawn();

@@ -12,6 +12,8 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::delivery::Running;
 use tribune_tests::dns::{answer_count, question, rcode};
 
+use crate::clocks::fake_clock;
+
 const SERVFAIL: u8 = 2;
 const NAMES: [&str; 4] = ["web.service", "blue.web.service", "far.node", "q.query"];
 
@@ -138,8 +140,82 @@ fn a_cache_that_cannot_be_replaced_is_reported_and_not_restored() {
     });
     all.servers.iter_mut().for_each(Agent::kill);
     restart(&mut all.client);
-    assert!(file_has(&all.client, "marker"));
+    assert!(!cache_file(&all.client).exists(), "a full disk would not prevent its use");
     assert_eq!(resolve(&all.client, "web.service").0, SERVFAIL);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_restored_entry_has_a_limited_age() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    all.servers.iter_mut().for_each(Agent::kill);
+    // The entries reach their limit a few seconds after the start.
+    fake_clock(&mut all.client, &format!("+{}", 72 * 3_600 - 20));
+    restart(&mut all.client);
+    assert_eq!(resolve(&all.client, "web.service"), (0, 1));
+    eventually("the entry ends", || resolve(&all.client, "web.service").0 == SERVFAIL);
+    assert_ne!(all.client.get("/v1/health/service/web?stale").status, 200);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_machine_that_was_off_for_long_does_not_answer_from_its_file() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    fake_clock(&mut all.client, "+40d");
+    restart(&mut all.client);
+    assert_eq!(resolve(&all.client, "web.service").0, SERVFAIL);
+    all.client.expect_log("is older than cache.max_age");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_own_services_of_an_agent_that_has_left_resolve_after_a_restart_without_servers() {
+    let mut all = Datacenter::start(Mode::Secure);
+    all.client.put("/v1/agent/service/register", r#"{"Name":"own"}"#);
+    let names = ["own.service", "c1.node"];
+    eventually("they resolve", || names.map(|it| resolve(&all.client, it)) == [(0, 1); 2]);
+    all.client.signal("TERM");
+    assert_eq!(all.client.wait(), Some(0));
+    all.servers.iter_mut().for_each(Agent::kill);
+    restart(&mut all.client);
+    assert_eq!(names.map(|it| resolve(&all.client, it)), [(0, 1); 2]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_file_has_the_row_of_a_node_once_for_all_instances_of_a_service() {
+    let mut all = Datacenter::start(Mode::Secure);
+    let meta = "x".repeat(16 << 10);
+    for id in 0..50 {
+        let service = json!({ "ID": id.to_string(), "Service": "many" });
+        let instance = json!({
+            "Node": "big", "Address": "10.0.0.2", "NodeMeta": { "a": meta },
+            "Service": service, "Check": { "Name": "of the node", "Status": "passing" },
+        });
+        assert_eq!(all.client.put("/v1/catalog/register", instance.to_string()).status, 200);
+    }
+    let read = |agent: &Agent| agent.get("/v1/health/service/many?stale").body;
+    let before = read(&all.client);
+    wait_until_saved(&all, "marker");
+    assert!(fs::metadata(cache_file(&all.client)).unwrap().len() < 2 * meta.len() as u64);
+    all.servers.iter_mut().for_each(Agent::kill);
+    restart(&mut all.client);
+    assert!(read(&all.client) == before);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_setting_for_the_age_also_ends_the_restored_last_answers() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    all.servers.iter_mut().for_each(Agent::kill);
+    all.client.add_argument(r#"-hcl=cache { max_age = "20s" }"#);
+    restart(&mut all.client);
+    for name in NAMES {
+        eventually(name, || resolve(&all.client, name).0 == SERVFAIL);
+    }
 }
 
 /// The value of a setting in the unit of the package.

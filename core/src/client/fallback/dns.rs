@@ -159,7 +159,9 @@ impl Store<AnswerKey> {
     pub fn save(&mut self, view: &View, now: Instant) -> Vec<SavedAnswer> {
         (self.unsaved, self.reported) = (None, None);
         let mut answers = Vec::with_capacity(self.entries.len());
-        for (key, entry) in self.entries.iter().filter(|it| !it.0.is_outdated(view)) {
+        for (key, entry) in
+            self.entries.iter().filter(|it| !it.0.is_outdated(view) && now < it.1.expires)
+        {
             let asked = saved_cache::before(view.wall(now), entry.age(now));
             answers.push(SavedAnswer { key: key.clone(), response: entry.response.clone(), asked });
         }
@@ -168,11 +170,24 @@ impl Store<AnswerKey> {
 
     /// Adds the answers of an earlier run.
     pub fn restore(&mut self, answers: Vec<SavedAnswer>, view: &View, now: Instant) {
+        self.restore_within(saved_cache::AGE_MAX, answers, view, now);
+    }
+
+    /// The same. They end when they have the age `age_max`.
+    #[doc(hidden)]
+    pub fn restore_within(
+        &mut self,
+        age_max: Duration,
+        answers: Vec<SavedAnswer>,
+        view: &View,
+        now: Instant,
+    ) {
         for SavedAnswer { key, response, asked } in answers {
             // The answers in other formats stay.
             self.record(&key, now, Verdict::Truncated, &response, usize::MAX);
             if let Some(entry) = self.entries.get_mut(&key) {
                 entry.initial_age = saved_cache::age(asked, view.wall(now));
+                entry.expires = now + age_max.saturating_sub(entry.initial_age);
             }
         }
     }

@@ -3,10 +3,14 @@
 //! The file has no secrets, and a server needs the secret of a view's token. The agent knows those of its own tokens, and learns
 //! others from lookups. A restored view without one answers only until a server is back.
 
+use std::collections::BTreeSet;
+
 use tribune_api::acl::{AgentToken, Settings};
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
-use tribune_state::excerpt::Excerpt;
+use tribune_local::LocalServices;
+use tribune_state::catalog::fold;
+use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::{Class, Entry, Table};
 use crate::client::amendment::Knowledge;
@@ -24,7 +28,7 @@ impl Table {
     pub(in crate::client) fn restore(
         &mut self,
         now: Instant,
-        subjects: Vec<SavedSubject>,
+        subjects: &mut dyn Iterator<Item = SavedSubject>,
         size_max: usize,
         knowledge: &Knowledge<'_>,
     ) {
@@ -65,23 +69,35 @@ impl Table {
         }
     }
 
-    /// A server has updated all views that it knows. Its confirmation must not count for the others.
+    /// Drops the restored views that no server has updated. They are too old, or a confirmation must not count for them.
     pub(in crate::client) fn drop_restored(&mut self) {
         for id in std::mem::take(&mut self.restored) {
             self.remove(id);
         }
     }
 
-    /// The rows of the servers in this scope, each with its views. An empty view answers nothing in an outage.
-    pub(in crate::client) fn to_saved(&self, scope: CacheScope) -> Vec<(Excerpt, Vec<SavedView>)> {
+    /// The rows of the servers in this scope, each with its views. An empty view answers nothing in an outage, unless
+    /// it is about this agent's node or services. The servers remove those when the agent leaves.
+    pub(in crate::client) fn to_saved(
+        &self,
+        scope: CacheScope,
+        local: &LocalServices,
+    ) -> Vec<(Excerpt, Vec<SavedView>)> {
+        let services: BTreeSet<_> =
+            local.services().map(|it| Subject::Service(fold(&it.name))).collect();
+        let node = Subject::Node(fold(&local.node().name));
         let view = |id| {
             let entry: &Entry = self.views.get(id)?;
             Some(SavedView { token: entry.key.0, grant: entry.grant? })
         };
         let mut all = Vec::new();
-        for (subject, rows) in &self.rows {
-            if scope.covers(subject) && !rows.original.is_empty() {
-                all.push((rows.original.clone(), rows.views.iter().filter_map(view).collect()));
+        for (subject, rows) in self.rows.iter().filter(|it| scope.covers(it.0)) {
+            let mut saved = rows.original.clone();
+            if saved.is_empty() && *subject == node {
+                saved = saved.with_node(local.node().clone());
+            }
+            if !saved.is_empty() || services.contains(subject) {
+                all.push((saved, rows.views.iter().filter_map(view).collect()));
             }
         }
         all

@@ -1,6 +1,7 @@
 //! Reads the [saved cache](saved_cache) of a client agent.
 
 use std::path::Path;
+use std::time::Duration;
 use std::{fs, io};
 
 use tracing::warn;
@@ -12,11 +13,12 @@ use crate::config::Config;
 /// What the agent saves, and what it has saved before.
 pub(super) struct SavedCache {
     pub(super) scope: CacheScope,
-    pub(super) file: Option<Vec<u8>>,
+    pub(super) age_max: Duration,
+    pub(super) file: Option<fs::File>,
 }
 
 impl SavedCache {
-    /// Reads the file. `None`: the agent saves no cache. It then removes the file, which would miss all later revocations.
+    /// Opens the file. `None`: the agent saves no cache. It then removes the file, which would miss all later revocations.
     pub(super) fn open(config: &Config) -> Option<Self> {
         let path = config.data_dir.as_ref().filter(|_| !config.dev)?.join(saved_cache::PATH);
         let scope = config.catalog.saved_cache;
@@ -26,7 +28,7 @@ impl SavedCache {
             }
             return None;
         }
-        let file = match read_replaceable(&path) {
+        let file = match open_replaceable(&path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
@@ -34,14 +36,14 @@ impl SavedCache {
                 None
             }
         };
-        Some(Self { scope, file })
+        Some(Self { scope, age_max: config.catalog.saved_cache_age_max, file })
     }
 }
 
 /// A file that cannot be replaced may have missed a revocation. Only a rename shows whether it can.
-fn read_replaceable(path: &Path) -> io::Result<Vec<u8>> {
+fn open_replaceable(path: &Path) -> io::Result<fs::File> {
     let other = path.with_extension("tmp");
     fs::rename(path, &other)?;
     fs::rename(&other, path)?;
-    fs::read(path)
+    fs::File::open(path)
 }

@@ -1,9 +1,10 @@
 //! Checks the settings for cached reads, zones, external nodes, mass failures and the service mesh.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use serde::Deserialize;
-use tribune_core::saved_cache::CacheScope;
+use tribune_core::saved_cache::{AGE_MAX, CacheScope};
 use tribune_state::Locality;
 use tribune_state::mass_failure::Settings;
 use tribune_state::mesh::ConfigEntry;
@@ -17,6 +18,9 @@ pub struct Catalog {
     pub use_cache: bool,
     /// What a client agent saves of its cache.
     pub saved_cache: CacheScope,
+    /// The age up to which the saved cache answers.
+    #[doc(hidden)]
+    pub saved_cache_age_max: Duration,
     /// Where the agent and its clients are.
     pub locality: Option<Locality>,
     /// Whether the leader runs the checks of external nodes.
@@ -55,6 +59,7 @@ impl Checker<'_> {
         Catalog {
             locality: self.locality(),
             saved_cache: self.saved_cache(),
+            saved_cache_age_max: self.settings.span("cache.max_age").unwrap_or(AGE_MAX),
             use_cache: self.flag("http_config.use_cache", true),
             external_checks,
             mass_failure: self.mass_failure(),

@@ -448,6 +448,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("max_query_time", Duration),
     honoured("discovery_max_stale", Duration),
     honoured("cache.persist", Text),
+    honoured("cache.max_age", Duration),
     ignored("cache.entry_fetch_rate", Float),
     ignored("cache.entry_fetch_max_burst", Int),
     unneeded("rpc.enable_streaming", Bool),

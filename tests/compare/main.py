@@ -31,7 +31,7 @@ SECTIONS = {
     ),
     "client": Section("Through a client agent", ["client"], client.run, has_peers=True),
     "secure": Section("A secure cluster", ["secure"], secure.run),
-    "saved-cache": Section("Saving the cache", ["saved-cache"], saved_cache.run),
+    "saved-cache": Section("Saving the cache", ["saved-cache", "large-cache"], saved_cache.run),
     "fleet": Section("A fleet", ["fleet"], fleet.run),
     "writers": Section("Writers beside watchers", ["writers"], writers.run, has_peers=True),
     "growth": Section("Growth", list(growth.SUITES), growth.run),

@@ -1,4 +1,4 @@
-"""What it costs DNS when a client agent of three secure servers saves a full cache."""
+"""The cost in DNS and memory when a client agent of three secure servers saves a full cache."""
 
 import itertools
 import time
@@ -7,8 +7,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
 from harness.agent import Agent
+from harness.api import Json
 from harness.cluster import join_secure, start_secure
 from harness.data import host, ten_services
+from harness.errors import until
 from harness.load import SERVICES, dns_load
 from harness.plan import DNSPERF, TRIBUNE, Plan
 from harness.process import Lab
@@ -65,11 +67,72 @@ def longest_lookup_ms(client: Agent, nodes: Iterator[int], load: Future[Figures]
     return longest * 1e3
 
 
+def prepare_large(lab: Lab) -> Rows:
+    """Many instances share a node with long metadata."""
+    [server, *_], unused = start_secure(lab)
+    unused.stop()
+    server.put(
+        "/v1/catalog/register",
+        {"Node": "big", "Address": "127.10.0.1", "NodeMeta": {"a": "x" * 16_000}},
+    )
+    names = [f"large-{it}" for it in range(lab.plan.scaled(300))]
+    server.transact([instance(name, it)] for name in names for it in range(50))
+    return {"memory": partial(measure_memory, server, names)}
+
+
+def instance(name: str, number: int) -> Json:
+    return {
+        "Service": {
+            "Verb": "set",
+            "Node": "big",
+            "Service": {"ID": f"{name}-{number}", "Service": name},
+        }
+    }
+
+
+def measure_memory(server: Agent, names: list[str]) -> Figures:
+    figures = {}
+    for scope in SCOPES:
+        client = join_secure(server, cache={"persist": scope})
+        for name in 3 * names:
+            client.get(f"/v1/health/service/{name}?stale")
+        if scope != "off":
+            until("the cache is saved", partial(is_saved, client, names[-1]))
+        peak = client.memory_mib("VmHWM")
+        client.stop()
+        client.start()
+        client.wait_for_write()
+        figures[scope] = max(peak, client.memory_mib("VmHWM"))
+        client.stop()
+    return figures
+
+
+def is_saved(client: Agent, name: str) -> bool:
+    file = client.data / "cache/lookups"
+    return file.exists() and name.encode() in file.read_bytes()
+
+
 def run(plan: Plan) -> None:
-    results = take_turns(plan, {"saved-cache": prepare}, plan.among((TRIBUNE,)))
+    results = take_turns(
+        plan, {"saved-cache": prepare, "large-cache": prepare_large}, plan.among((TRIBUNE,))
+    )
     median = partial(results.median, TRIBUNE, "saved-cache.dns")
+    peak = partial(results.median, TRIBUNE, "large-cache.memory")
     rows = (
-        [f"`{it}`", cell(median(f"{it}-rate")), cell(median(f"{it}-longest"), short, "ms")]
+        [
+            f"`{it}`",
+            cell(median(f"{it}-rate")),
+            cell(median(f"{it}-longest"), short, "ms"),
+            cell(peak(it), short, "MiB"),
+        ]
         for it in SCOPES
     )
-    print_table(["`cache.persist`", "DNS per second", "Longest lookup over HTTP"], rows)
+    print_table(
+        [
+            "`cache.persist`",
+            "DNS per second",
+            "Longest lookup over HTTP",
+            "Peak memory with a large cache",
+        ],
+        rows,
+    )

@@ -62,8 +62,8 @@ pub(crate) trait Evaluate {
     }
 
     /// Whether a client that knows the answer with the index `known` waits for a change.
-    fn waits(&self, snapshot: &Snapshot, known: Index) -> bool {
-        self.version(snapshot) <= known
+    fn waits(&self, rows: Reader<'_>, known: Index) -> bool {
+        self.version(rows.snapshot()) <= known
     }
 
     /// Whether the server keeps the answer until the state changes. This does not pay for a single

@@ -355,6 +355,7 @@ impl Read {
     /// knows.
     #[inline]
     pub fn waits(&self, snapshot: &Snapshot) -> bool {
-        self.min_index != Index(0) && self.query.module().waits(snapshot, self.min_index)
+        self.min_index != Index(0)
+            && self.query.module().waits(snapshot.reader(&self.visibility), self.min_index)
     }
 }

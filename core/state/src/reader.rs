@@ -77,6 +77,11 @@ impl<'a> Reader<'a> {
         Self { hidden: Some(hidden), ..self }
     }
 
+    /// The same look-ups, which do not report the rows that they leave out.
+    pub(crate) const fn without_report(self) -> Self {
+        Self { hidden: None, ..self }
+    }
+
     /// Look-ups for another caller.
     pub(crate) const fn with(self, permissions: &'a Permissions) -> Self {
         Self { permissions: Some(permissions), ..self }

@@ -132,6 +132,11 @@ impl Filter {
         if let Expression::OfServices { names, .. } = &*self.expression { names } else { &[] }
     }
 
+    /// Whether the filter does more than to restrict the [services](Self::services).
+    pub(crate) fn has_condition(&self) -> bool {
+        !matches!(*self.expression, Expression::OfServices { rest: None, .. })
+    }
+
     /// Checks that the rows have the fields of this filter, and that the operators suit them.
     pub(crate) fn check(&self, rows: Rows) -> Result<(), FilterError> {
         row::with_sample(rows, |sample| self.expression.check(sample))

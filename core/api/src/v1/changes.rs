@@ -17,8 +17,8 @@
 //! ```
 //!
 //! An event has all changes of one log entry, and its id is the index of that entry. An event that has
-//! only an id confirms that nothing else has changed up to this index. The comment `: filtered` follows
-//! changes that the token may not see.
+//! only an id confirms that nothing else has changed up to this index. The comment `: filtered` can
+//! follow changes that the token may not see.
 //!
 //! Each server remembers a limited number of changes. If those after the client's index are incomplete,
 //! the client gets the event `compacted` or, instead of a list, the status 410. It then lists the rows
@@ -157,8 +157,11 @@ impl Evaluate for Query {
         snapshot.index().max(Index(1)).max(known.unwrap_or_default())
     }
 
-    fn waits(&self, snapshot: &Snapshot, known: Index) -> bool {
-        !self.is_compacted(snapshot) && !self.rows.have_changed(snapshot, known)
+    fn waits(&self, rows: Reader<'_>, known: Index) -> bool {
+        let snapshot = rows.snapshot();
+        // A client may learn that hidden rows have changed, but not whether they match its guess about their content.
+        let rows = if self.rows.depend_on_content() { rows } else { snapshot.all() };
+        !self.is_compacted(snapshot) && !self.rows.have_changed(rows, known)
     }
 
     fn may_hide_changes(&self) -> bool {
@@ -269,9 +272,25 @@ impl Followed {
         Some(if name.is_empty() { listed } else { slice::from_ref(name) })
     }
 
+    /// Whether more than their names selects the rows.
+    fn depend_on_content(&self) -> bool {
+        let selects = |it: &Selection| {
+            !it.node_meta.is_empty() || it.filter.as_ref().is_some_and(Filter::has_condition)
+        };
+        match self {
+            Self::Keys { .. } => false,
+            Self::Nodes { selection, .. } => selects(selection),
+            Self::Services { tags, selection, .. } => !tags.is_empty() || selects(selection),
+            Self::Health { tags, passing, selection, .. } => {
+                !tags.is_empty() || *passing || selects(selection)
+            }
+        }
+    }
+
     /// Whether there is a change after `known`. This looks at the newest ones first, because a query is
     /// woken by a change of its topic.
-    fn have_changed(&self, snapshot: &Snapshot, known: Index) -> bool {
+    fn have_changed(&self, reader: Reader<'_>, known: Index) -> bool {
+        let snapshot = reader.snapshot();
         if let Self::Keys { .. } = self {
             return snapshot.kv_changes().back_to(known).any(|it| self.has_key(it.key()));
         }
@@ -279,7 +298,7 @@ impl Followed {
         let steps = Steps::new(Limit::fixed(1_000_000, "steps"));
         snapshot.catalog_changes().back_to(known).any(|it| {
             let mut any = false;
-            self.in_catalog(snapshot.all(), it, &steps, &mut |_| any = true);
+            self.in_catalog(reader, it, &steps, &mut |_| any = true);
             any || steps.check().is_err()
         })
     }

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm)]
 
 mod golden;
+mod hidden;
 mod openapi;
 mod properties;
 mod reference;

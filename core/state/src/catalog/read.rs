@@ -93,7 +93,8 @@ impl<'a> Reader<'a> {
         }
         let (low, high) = id_range(text)?;
         let found = self.state.catalog.ids.range::<_, NodeId>(low..=high);
-        let mut found = found.filter_map(|(_, name)| self.entry(name));
+        // The report of a hidden node would confirm a guess about its id.
+        let mut found = found.filter_map(|(_, name)| self.without_report().entry(name));
         let entry = found.next()?;
         found.next().is_none().then_some(&*entry.node)
     }

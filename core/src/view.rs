@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use tribune_acl::Caller;
+use tribune_api::acl::Redactor;
 use tribune_api::coordinate::Coordinates;
 use tribune_api::diagnosis::Exclusion;
 use tribune_api::http::{Effective, ReadMeta};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId, Term};
-use tribune_base::secret::Digest;
+use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
 
@@ -156,6 +157,13 @@ impl View {
     /// The caller with this token at a server, or the anonymous one. `None`: the view has no such token.
     pub fn caller(&self, token: Option<Digest>, now: Instant) -> Option<Caller> {
         self.context.acl.caller(&self.snapshot, token, self.wall(now))
+    }
+
+    /// Removes secrets from the texts of a request with this token.
+    #[doc(hidden)]
+    pub fn redactor<'a>(&'a self, token: Option<Secret<&'a str>>) -> Redactor<'a> {
+        let has_tokens = self.snapshot.has_acl() && self.leader_addr.is_some();
+        Redactor { settings: &self.context.acl, state: &self.snapshot, has_tokens, token }
     }
 
     /// As [`Freshness::satisfies`].

@@ -639,7 +639,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::Event(Event::TokenChanged(token)) => {
                 self.handle.shared().edge.retract(&Retraction::of_token(token));
             }
-            Output::Event(event) => {
+            Output::Event(mut event) => {
+                if let Event::Tolerated { text, .. } = &mut event {
+                    *text = self.handle.view().redactor(None).text(text).into_owned();
+                }
                 if event == Event::LogRepaired {
                     self.delete(format!("raft/wal/{}", wal::INCOMPLETE));
                 }

@@ -119,16 +119,17 @@ impl Drop for CountedRequest<'_> {
     fn drop(&mut self) {
         let (now, request) = (self.agent.now(), self.request);
         traffic(self.agent).record(now, &self.info(), self.len);
+        let redact = |text: &str| self.agent.view().redactor(request.token).text(text).into_owned();
         debug!(
             target: "tribune_io::edge::http",
             method = %request.method.name(),
-            path = without_acl_id(request.path),
+            path = redact(without_acl_id(request.path)),
             status = self.status,
-            parameters = logged_parameters(request.query),
+            parameters = logged_parameters(request.query).map(|it| redact(&it)),
             client = request.remote.map(display),
             agent = request.agent,
             accessor = self.accessor.map(display),
-            program = Some(self.program).filter(|it| !it.is_empty()),
+            program = Some(self.program).filter(|it| !it.is_empty()).map(redact),
             "{}",
             if self.status.is_some() { "answered a request" } else { "a client has given up its request" }
         );

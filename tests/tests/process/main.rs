@@ -18,6 +18,7 @@ mod command_line;
 mod compat;
 mod containers;
 mod delivery;
+mod disclosure;
 mod dns;
 mod durability;
 mod exactly_once;

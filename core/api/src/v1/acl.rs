@@ -8,6 +8,7 @@ mod change;
 pub(crate) mod draft;
 pub mod internal;
 mod query;
+mod redact;
 mod render;
 mod secret;
 mod settings;
@@ -20,6 +21,8 @@ pub use self::change::{Change, Prepared, Server};
 pub use self::draft::Draft;
 pub(crate) use self::internal::RULES;
 pub use self::query::{Explanation, Query, Target};
+#[doc(hidden)]
+pub use self::redact::Redactor;
 pub use self::render::Written;
 pub use self::secret::{HIDDEN, split_token};
 pub use self::settings::{AgentToken, Credential, DownPolicy, Mode, Settings};

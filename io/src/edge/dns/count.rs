@@ -51,7 +51,7 @@ impl<'a> QuestionCounter<'a> {
         traffic(agent).record(now, &info, packet.len() + response.len());
         debug!(
             target: "tribune_io::edge::dns",
-            name,
+            name = &*agent.view().redactor(None).text(name),
             kind = %RecordType::from(u16::from_be_bytes([type_and_class[0], type_and_class[1]])),
             status = rcode(response).map(|it| ResponseCode::from_low(it).to_str()),
             %client,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tribune_api::acl::Redactor;
 use tribune_api::endpoint::without_secret;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
@@ -115,9 +116,10 @@ impl<'a> Operation<'a> {
         request: &Request<'_>,
         origin: Origin<'_>,
         auth: Auth,
+        redactor: Redactor<'_>,
     ) -> Result<Self, Error> {
         let mut shared = log.new_record("HTTPEvent");
-        describe(request, origin, &mut shared);
+        describe(request, origin, redactor, &mut shared);
         let first = line(&shared, "OperationStart", |out| auth.write(out));
         let operation = Self { log, shared, auth, status: CANCELLED, decision: "unknown".into() };
         let mut is_written = true;
@@ -131,11 +133,11 @@ impl<'a> Operation<'a> {
         if is_written {
             return Ok(operation);
         }
-        operation.complete(&Error::AuditFailed.into());
+        operation.complete(&Error::AuditFailed.into(), redactor);
         Err(Error::AuditFailed)
     }
 
-    pub(super) fn complete(mut self, response: &Response) {
+    pub(super) fn complete(mut self, response: &Response, redactor: Redactor<'_>) {
         self.status = response.status;
         if response.accessor.is_some() && response.accessor != self.auth.accessor {
             self.auth = Auth { accessor: response.accessor, description: String::new() };
@@ -143,7 +145,9 @@ impl<'a> Operation<'a> {
         let is_text = response.content == Content::Text;
         self.decision = match response.status {
             // The texts of other errors can quote the request's body.
-            403 | 429 | 503 if is_text => response.body.clone(),
+            403 | 429 | 503 if is_text => {
+                redactor.text(&String::from_utf8_lossy(&response.body)).into_owned().into()
+            }
             403 => "Permission denied".into(),
             // Transactions and the keyring refuse with these statuses.
             409 | 500 if String::from_utf8_lossy(&response.body).contains(" denied") => {
@@ -165,7 +169,7 @@ impl Drop for Operation<'_> {
     }
 }
 
-fn describe(request: &Request<'_>, origin: Origin<'_>, out: &mut Vec<u8>) {
+fn describe(request: &Request<'_>, origin: Origin<'_>, redactor: Redactor<'_>, out: &mut Vec<u8>) {
     let (address, user_agent, host) = if let Origin::Client(address, sender) = origin {
         (Some(address.to_string()), sender.user_agent, sender.host)
     } else {
@@ -176,10 +180,10 @@ fn describe(request: &Request<'_>, origin: Origin<'_>, out: &mut Vec<u8>) {
             "operation",
             if request.method == Method::Other { "OTHER" } else { request.method.name() },
         ),
-        ("endpoint", without_secret(request.path)),
+        ("endpoint", &redactor.text(without_secret(request.path))),
         ("remote_addr", &address.unwrap_or_default()),
-        ("user_agent", user_agent.unwrap_or_default()),
-        ("host", host.unwrap_or_default()),
+        ("user_agent", &redactor.text(user_agent.unwrap_or_default())),
+        ("host", &redactor.text(host.unwrap_or_default())),
         ("forwarded_by", request.agent.unwrap_or_default()),
     ];
     object("request", &fields, out);

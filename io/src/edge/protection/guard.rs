@@ -1,6 +1,7 @@
 //! Applies the rate limits to a request, and writes its records in the audit log.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::warn;
@@ -27,8 +28,11 @@ pub(crate) async fn guard<A: AsRef<Response>>(
     let admitted = rates.admit(agent, request, origin);
     let mut operation = None;
     if audit.is_enabled() {
-        let auth = auth(agent, request);
-        operation = Some(Box::pin(Operation::start(audit, request, origin, auth)).await?);
+        let start = async {
+            let (auth, view) = (auth(agent, request), Arc::clone(&agent.view()));
+            Operation::start(audit, request, origin, auth, view.redactor(request.token)).await
+        };
+        operation = Some(Box::pin(start).await?);
     }
     let network = origin.network().filter(|_| admitted.is_ok());
     let mut credential = CredentialCheck { agent, request, network };
@@ -40,9 +44,11 @@ pub(crate) async fn guard<A: AsRef<Response>>(
         result = Err(error);
     }
     if let Some(operation) = operation {
+        let view = agent.view();
+        let redactor = view.redactor(request.token);
         match &result {
-            Ok(answer) => operation.complete(answer.as_ref()),
-            Err(error) => operation.complete(&error.clone().into()),
+            Ok(answer) => operation.complete(answer.as_ref(), redactor),
+            Err(error) => operation.complete(&error.clone().into(), redactor),
         }
         agent.meter().count(Counter::AuditDropped, audit.take_dropped());
     }
@@ -57,7 +63,8 @@ fn auth(agent: &AgentHandle, request: &Request<'_>) -> Auth {
     let token = request.token.map(|it| it.digest()).or_else(|| Some(default?.digest));
     let accessor = view.caller(token, agent.now()).and_then(|it| it.accessor);
     let row = accessor.and_then(|it| view.snapshot.all().acl_row((Kind::Token, it)));
-    Auth { accessor, description: row.map(|it| it.description.clone()).unwrap_or_default() }
+    let description = view.redactor(request.token).text(row.map_or("", |it| &it.description));
+    Auth { accessor, description: description.into_owned() }
 }
 
 impl RateLimiter {

@@ -55,6 +55,12 @@ impl Hints {
         self.lock().hidden.clone()
     }
 
+    /// Replaces the hint for a failure whose cause the command has found out.
+    #[doc(hidden)]
+    pub fn explain(&self, reason: &str, hint: &str) {
+        self.record(reason, Some(hint.to_owned()));
+    }
+
     pub(super) fn set_has_token(&self, has_token: bool) {
         self.lock().has_token = has_token;
     }

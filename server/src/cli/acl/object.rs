@@ -55,9 +55,15 @@ impl ObjectCommand {
             }
             Verb::Delete => {
                 let id = self.id(&client)?;
+                // As in the original, the deletion of an unknown token succeeds.
+                let is_unknown = kind.name == TOKEN.name
+                    && client.get(&kind.path(&id), &[]).is_ok_and(|it| is_unknown_token(&it));
                 let reply = client.delete(&kind.path(&id), &[]).and_then(Reply::ok);
                 reply.map_err(|error| format!("Error deleting {noun} {id:?}: {error}"))?;
                 terminal.line(format!("{} {id:?} deleted successfully", capitalize(&noun)));
+                if is_unknown {
+                    terminal.note(format!("Warning: nothing was deleted. {NO_ACCESSOR}"));
+                }
                 return Ok(());
             }
         };
@@ -111,10 +117,24 @@ impl ObjectCommand {
             let key = if self.kind.key == "Name" { "name" } else { "ID" };
             return Err(format!("{} not found with {key} {id:?}", capitalize(&noun)));
         }
+        if reply.as_ref().is_ok_and(is_unknown_token)
+            && client.get("/v1/acl/token/self", &[]).is_ok_and(|it| it.status == 200)
+        {
+            client.api.hints().explain(UNKNOWN_TOKEN, NO_ACCESSOR);
+        }
         let which = if self.is_set("self") { noun } else { format!("{noun} {id:?}") };
         reply.and_then(Reply::json).map_err(|error| format!("Error reading {which}: {error}"))
     }
 }
+
+/// The response is the same for the token in the path and for that of the request.
+fn is_unknown_token(reply: &Reply) -> bool {
+    reply.status == 403 && reply.body.trim_ascii_end() == UNKNOWN_TOKEN.as_bytes()
+}
+
+const UNKNOWN_TOKEN: &str = "ACL not found";
+const NO_ACCESSOR: &str = "No token has this accessor ID. If it is a secret, \
+    `tribune acl token read -self -token-file=FILE` shows its accessor.";
 
 impl Kind {
     /// Returns the only ID that starts with `prefix`.

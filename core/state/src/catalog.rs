@@ -334,6 +334,10 @@ impl Table {
     pub(crate) fn stored_check(&self, node: &str, id: &str) -> Option<&Check> {
         self.nodes.get(&fold(node))?.checks.get(id).map(|it| &**it)
     }
+
+    pub(crate) fn stored_service(&self, node: &str, id: &str) -> Option<&Service> {
+        self.nodes.get(&fold(node))?.services.get(id).map(|it| &**it)
+    }
 }
 
 impl table::Table for Table {

@@ -2,6 +2,8 @@
 //!
 //! They apply when an agent admits a request. An entry that is in the log has the same effect under all limits.
 
+mod fields;
+
 use std::convert::Infallible;
 
 use minicbor::Encode;
@@ -139,6 +141,9 @@ impl Snapshot {
     /// The first limit that the entry exceeds.
     pub fn admit(&self, entry: &Entry, limits: &Limits) -> Result<(), Exceeded> {
         self.admit_commands(&entry.commands, limits)?;
+        for command in &entry.commands {
+            self.admit_fields(command, limits)?;
+        }
         self.try_results(entry, limits).map_or(Ok(()), |it| it.check())
     }
 
@@ -183,18 +188,23 @@ pub(crate) fn escaped_len(bytes: &[u8]) -> usize {
 
 /// The sum of `len` over the parts of the encoding of a value.
 pub fn measure(value: &impl Encode<()>, len: fn(&[u8]) -> usize) -> usize {
-    struct Sum(usize, fn(&[u8]) -> usize);
+    let mut sum = 0;
+    visit(value, |part| sum += len(part));
+    sum
+}
 
-    impl Write for Sum {
+/// Passes each part of the encoding of a value to `on_part`.
+fn visit(value: &impl Encode<()>, on_part: impl FnMut(&[u8])) {
+    struct Parts<F>(F);
+
+    impl<F: FnMut(&[u8])> Write for Parts<F> {
         type Error = Infallible;
 
         fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
-            self.0 += self.1(bytes);
+            self.0(bytes);
             Ok(())
         }
     }
 
-    let mut sum = Sum(0, len);
-    minicbor::encode(value, &mut sum).expect("a sum takes all bytes");
-    sum.0
+    minicbor::encode(value, Parts(on_part)).expect("the writer takes all bytes");
 }

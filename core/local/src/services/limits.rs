@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::Serialize;
+use serde_json::Value;
 use tribune_state::catalog::copied_len;
 use tribune_state::limits::{Exceeded, Limit, Limits};
 
@@ -24,6 +26,11 @@ impl ServiceDefinition {
             limits.check_names([&it.id, &it.name, &it.address].into_iter().chain(addresses))?;
             limits.check_names(it.checks.iter().flat_map(|it| [&it.id, &it.name]))?;
             limits.check_copies(it.checks.len(), it.copied_len())?;
+            limits.check_place(&it.kind, it.mesh.row_at(&it.kind, None).as_deref())?;
+            check_texts(it, limits)?;
+            for check in &it.checks {
+                check_texts(check, limits)?;
+            }
         }
         Ok(())
     }
@@ -81,6 +88,7 @@ impl LocalServices {
     pub fn admit_check(&self, definition: &CheckDefinition) -> Result<(), Exceeded> {
         let (limits, service) = (&self.config.limits, &definition.service_id);
         limits.check_names([&definition.id, &definition.name])?;
+        check_texts(definition, limits)?;
         // The check as it is stored.
         let (mut stored, owner) = (definition.clone(), self.tables.services.get(service));
         stored.id = id_of(definition).to_owned();
@@ -104,4 +112,17 @@ impl LocalServices {
             }
         }
     }
+}
+
+/// Checks each text in the stored form of a definition.
+fn check_texts(definition: &impl Serialize, limits: &Limits) -> Result<(), Exceeded> {
+    fn longest(value: &Value) -> usize {
+        match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(longest).max().unwrap_or(0),
+            Value::Object(fields) => fields.values().map(longest).max().unwrap_or(0),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
+    }
+    limits.check_text(longest(&serde_json::to_value(definition).unwrap_or_default()))
 }

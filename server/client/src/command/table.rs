@@ -27,7 +27,9 @@ pub(super) fn layout(mut rows: Vec<Vec<String>>, has_colour: bool) -> String {
     for row in &mut rows {
         for (cell, width) in row.iter_mut().zip(&mut widths) {
             *cell = one_line(cell);
-            *width = cell.width().max(*width);
+            if cell.width() <= WIDTH_MAX {
+                *width = cell.width().max(*width);
+            }
         }
     }
     let mut lines = Vec::new();
@@ -39,7 +41,7 @@ pub(super) fn layout(mut rows: Vec<Vec<String>>, has_colour: bool) -> String {
                 Some(colour) => line += &colour.paint(cell),
                 None => line += cell,
             }
-            line += &" ".repeat(widths[column] - cell.width() + 2);
+            line += &" ".repeat(widths[column].saturating_sub(cell.width()) + 2);
         }
         lines.push(line.trim_end().to_owned());
     }
@@ -56,6 +58,16 @@ pub fn pairs(rows: &[(&str, String)], gap: usize) -> String {
     let width = rows.iter().map(|it| it.0.chars().count()).max().unwrap_or(0) + gap;
     let line = |(name, value): &(&str, String)| format!("{name:width$}{}", one_line(value));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// A wider cell shifts the rest of its row. Otherwise one cell could multiply the length of all rows.
+const WIDTH_MAX: usize = 1 << 10;
+
+#[test]
+fn a_very_wide_cell_widens_no_other_row() {
+    let wide = "x".repeat(WIDTH_MAX + 1);
+    let text = columns([["a", "b"], [&wide, "c"]].map(|it| it.map(str::to_owned).to_vec()));
+    assert_eq!(text, format!("a  b\n{wide}  c"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod policy;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Needs;
+use tribune_acl::{Needs, Resource};
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::tree::Tree;
@@ -126,7 +126,14 @@ impl table::Table for Table {
     fn needs(state: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
         let (id, destination) = match command {
             Command::SetEntry { entry, .. } => {
-                return entry::needs(&entry.kind, &entry.name, needs);
+                entry::needs(&entry.kind, &entry.name, needs);
+                // Earlier releases needed no permission for a target, so an entry may keep those that it has.
+                let old = state.all().config_entry(&entry.kind, &entry.name);
+                let known = old.map(ConfigEntry::targets).unwrap_or_default();
+                for target in entry.targets().difference(&known) {
+                    needs.read(Resource::Service, target);
+                }
+                return;
             }
             Command::DeleteEntry { kind, name, .. } => return entry::needs(kind, name, needs),
             Command::CreateIntention(it) | Command::UpdateIntention(it) => {

@@ -4,8 +4,10 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
+use serde_json::Value;
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
+use tribune_base::json::items;
 
 use super::{Key, LookupPolicy, Topic, WILDCARD, intention, key};
 use crate::catalog::{self, HealthInstance};
@@ -66,6 +68,20 @@ pub enum Route {
 impl ConfigEntry {
     pub(crate) fn key(&self) -> Key {
         key(&self.kind, &self.name)
+    }
+
+    /// The other services to which a resolver, splitter or router sends calls.
+    pub(super) fn targets(&self) -> BTreeSet<String> {
+        let entry: Value = serde_json::from_str(&self.json).unwrap_or_default();
+        let mut places = vec![&entry["Redirect"]];
+        for failover in entry["Failover"].as_object().into_iter().flat_map(|it| it.values()) {
+            places.push(failover);
+            places.extend(items(&failover["Targets"]));
+        }
+        places.extend(items(&entry["Splits"]));
+        places.extend(items(&entry["Routes"]).iter().map(|it| &it["Destination"]));
+        let names = places.into_iter().filter_map(|it| it["Service"].as_str());
+        names.filter(|it| !it.is_empty() && *it != self.name).map(str::to_owned).collect()
     }
 }
 

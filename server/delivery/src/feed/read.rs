@@ -323,16 +323,20 @@ impl Reader {
         }
         if is_absent {
             self.absent_at = Some(Instant::now());
-        } else {
-            let own = self.get("/v1/agent/services", &[]).await?.json();
-            let own: BTreeMap<String, Value> = unless_refused(own.map_err(Failure::from))?;
-            if own.keys().all(|it| node["Services"].get(it).is_some()) {
-                return Ok(text);
-            }
+        } else if self.is_registered(&node).await? {
+            return Ok(text);
         }
         Err(Failure::Outage(
             "the agent has not yet registered its node and its services".to_owned(),
         ))
+    }
+
+    /// Whether the agent has written its node and its services. The leader adds the node first, without metadata.
+    async fn is_registered(&mut self, node: &Value) -> Result<bool, Failure> {
+        let own = self.get("/v1/agent/services", &[]).await?.json();
+        let own: BTreeMap<String, Value> = unless_refused(own.map_err(Failure::from))?;
+        let has_meta = node["Node"]["Meta"].as_object().is_some_and(|it| !it.is_empty());
+        Ok(has_meta && own.keys().all(|it| node["Services"].get(it).is_some()))
     }
 
     async fn own_name(&mut self) -> Result<String, Failure> {

@@ -124,6 +124,30 @@ fn a_file_about_the_own_node_stays_while_the_agent_restarts() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
+fn a_file_keeps_the_metadata_of_the_own_node_until_the_agent_has_written_it() {
+    let server = Agent::dev();
+    let join = format!("-join={}", server.lan);
+    let client = Agent::start_as("n2", &["-bind=127.0.0.1", &join, "-node-meta=rack:r1"]);
+    eventually("the node is written", || server.get("/v1/catalog/node/n2").text().contains("r1"));
+    let place = Workplace::new(client.http);
+    place.write("in", "{{ with node }}{{ .Node.Meta.rack }}{{ end }};");
+    let _running = place.spawn("template", &["-template=in:out:cat out >> all"]);
+    place.expect("all", "r1;");
+    // These are the rows that a restart gives, but each lasts long enough to be seen.
+    let rows = [
+        ("deregister", json!({ "Node": "n2" })),
+        ("register", json!({ "Node": "n2", "Address": "127.0.0.1" })),
+        ("register", json!({ "Node": "n2", "Address": "127.0.0.1", "NodeMeta": { "rack": "r2" } })),
+    ];
+    for (verb, row) in rows {
+        assert_eq!(server.put(&format!("/v1/catalog/{verb}"), row.to_string()).status, 200);
+        std::thread::sleep(std::time::Duration::from_secs(2));
+    }
+    assert!(!place.read("all").contains(";;"), "{}", place.read("all"));
+}
+
+#[test]
 #[ignore = "needs Consul: use tests/check-release bridge"]
 fn a_template_follows_the_keys_of_consul() {
     let mut consul =

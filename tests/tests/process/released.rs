@@ -87,6 +87,13 @@ fn the_data_and_the_backup_of_release_0_2_0_open() {
     assert_eq!(history.matches(crate::sign_on::USER).count(), 2, "{history}");
 }
 
+#[test]
+fn the_data_and_the_backup_of_release_0_3_0_open() {
+    start_with_rebuilt_source("80a5937c");
+    restore_and_compare("80a5937c");
+    start_and_compare(&mut unpack("80a5937c-secure"));
+}
+
 /// A server pauses a replica only if it has read the id of the former source.
 fn start_with_rebuilt_source(name: &str) {
     let mut server = unpack(name);

@@ -67,7 +67,7 @@ spec:
                   matchLabels: { app: tribune-server }
       containers:
         - name: tribune
-          image: tribune:0.3.0
+          image: tribune:0.4.0
           args:
             - agent
             - -server

@@ -104,6 +104,25 @@ fn zones_sockets_ports_and_entries_have_the_limit_of_a_name() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_long_output_is_cut_and_its_status_counts() {
+    let agent = start();
+    let output = "ü".repeat(200_000);
+    let check = |status| json!({ "Node": "far", "Name": "up", "Status": status, "Output": output });
+    let registration = json!({ "Node": "far", "Address": "a", "Check": check("warning") });
+    let transaction = json!([{ "Check": { "Verb": "set", "Check": check("critical") } }]);
+    for (path, body, status) in
+        [("/v1/catalog/register", registration, "warning"), ("/v1/txn", transaction, "critical")]
+    {
+        assert_eq!(agent.put(path, body.to_string()).status, 200, "{path}");
+        let stored = &agent.get("/v1/health/node/far").json()[0];
+        let output = stored["Output"].as_str().unwrap();
+        assert_eq!(stored["Status"], status);
+        assert!(output.len() <= 256 << 10 && output.ends_with("of 400000 bytes)"), "{path}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn rows_from_before_a_limit_load_and_are_synced() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap", "-bind=127.0.0.1"]);
     agent.add_argument("-hcl=limits { name_max_size = 100000 }");

@@ -57,7 +57,8 @@ fn a_cluster_refuses_requests_that_multiply_its_rows_and_serves_on() {
     for _ in 0..3 {
         // With the default timeouts, the large requests cause no election.
         let patient = "-hcl=performance { raft_multiplier = 5 }";
-        let n = cluster.prepare(&["-bootstrap-expect=3", "-ui", patient]);
+        let long_texts = "-hcl=limits { name_max_size = 16384 }";
+        let n = cluster.prepare(&["-bootstrap-expect=3", "-ui", patient, long_texts]);
         cluster.servers[n].limit_memory(MEMORY);
         cluster.servers[n].spawn();
     }

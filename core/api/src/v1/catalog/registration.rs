@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_local::definition::{MeshDefinition, UnknownFields};
+use tribune_local::truncate;
 use tribune_state::catalog::copied_len;
 use tribune_state::{Check, Deregistration, Registration, Service, ServiceAddress, Weights};
 
@@ -37,10 +38,10 @@ pub(super) fn register(body: &Value, context: &Context) -> Result<Addressed<Regi
             "service" if field.is_null() => {}
             "service" => it.services = vec![service(field)?],
             "check" if field.is_null() => {}
-            "check" => single = Some(check(field)?),
+            "check" => single = Some(check(field, context)?),
             "checks" => {
                 let checks = field.list("structs.HealthChecks")?;
-                it.checks = checks.iter().map(check).collect::<Result<_, _>>()?;
+                it.checks = checks.iter().map(|it| check(it, context)).collect::<Result<_, _>>()?;
             }
             "skipnodeupdate" => it.skip_node_update = field.bool()?,
             // As in Consul, only the token of the request counts.
@@ -158,7 +159,7 @@ fn addresses(field: &Field<'_>) -> Result<Option<BTreeMap<String, ServiceAddress
     entries.into_iter().map(read).collect::<Result<_, Error>>().map(Some)
 }
 
-pub(crate) fn check(field: &Field<'_>) -> Result<Check, Error> {
+pub(crate) fn check(field: &Field<'_>, context: &Context) -> Result<Check, Error> {
     let (mut check, mut status) = (Check::default(), String::new());
     field.each("structs.HealthCheck", |name, field| {
         match name {
@@ -183,9 +184,16 @@ pub(crate) fn check(field: &Field<'_>) -> Result<Check, Error> {
     if let Some(definition) = check.definition.as_ref().filter(|_| check.kind.is_empty()) {
         definition.kind().clone_into(&mut check.kind);
     }
+    // A refusal would leave the old status in place.
+    let len_max = context.limits.text_max();
+    if len_max < check.output.len() {
+        check.output = truncate(&check.output, len_max.saturating_sub(TRUNCATION_NOTE_MAX));
+    }
     check.set_status_word(&status);
     Ok(check)
 }
+
+const TRUNCATION_NOTE_MAX: usize = 64;
 
 pub(crate) fn complete_service(service: &mut Service) -> Result<(), Error> {
     if service.name.is_empty() {

@@ -222,12 +222,12 @@ fn service(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     Ok(on_catalog("Service", &verb, name, modify, row))
 }
 
-fn check(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
+fn check(field: &Field<'_>, context: &Context) -> Result<Operation, Error> {
     let (mut verb, mut row) = (String::new(), Check::default());
     field.each("api.CheckTxnOp", |name, field| {
         match name {
             "verb" => verb = field.string()?,
-            "check" => row = registration::check(field)?,
+            "check" => row = registration::check(field, context)?,
             _ => return Ok(registration::is_ignorable(name, field)),
         }
         Ok(true)

@@ -16,6 +16,7 @@ struct Stat {
     /// `None` if it has begun outside of this namespace.
     group: Option<Pid>,
     session: Option<Pid>,
+    is_suspended: bool,
     blocked: u64,
     ignored: u64,
     caught: u64,
@@ -57,10 +58,14 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
 
 /// Whether a process has not yet taken a signal that was sent to it.
 pub(crate) fn is_pending(id: Pid, signal: Signal) -> bool {
+    pending(id) & bit(signal) != 0 && status(id).is_none()
+}
+
+/// The set of those signals.
+fn pending(id: Pid) -> u64 {
     let text = read(&format!("{}/status", id.as_raw_pid()));
-    let set =
-        text.lines().find_map(|it| u64::from_str_radix(it.strip_prefix("ShdPnd:\t")?, 16).ok());
-    set.is_some_and(|it| it & bit(signal) != 0) && status(id).is_none()
+    let set = text.lines().find_map(|it| it.strip_prefix("ShdPnd:\t"));
+    set.and_then(|it| u64::from_str_radix(it, 16).ok()).unwrap_or(0)
 }
 
 /// Whether the standard input is `/dev/null`, opened only for reading. A shell gives that to a command with `&`.
@@ -99,6 +104,7 @@ impl Stat {
             parent: id(4),
             group: id(5),
             session: id(6),
+            is_suspended: fields[0] == "T",
             blocked: number(32)?,
             ignored: number(33)?,
             caught: number(34)?,
@@ -135,6 +141,8 @@ impl Stat {
             is_in_background,
             handled: self.caught | (awaited & !ignored),
             ignored,
+            // A suspended process may wait for SIGCONT, which must not be held back for it.
+            deferred: if self.is_suspended { 0 } else { self.blocked | pending(id) },
         }
     }
 }

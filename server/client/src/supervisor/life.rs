@@ -34,6 +34,8 @@ struct Loading {
     since: Instant,
     /// The reload signal, if it has found a handler. Only then does the handler show the end.
     handled: Option<Signal>,
+    /// What that signal has found. A program that had blocked it may never unblock it.
+    found: Readiness,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -95,7 +97,7 @@ impl Life {
 
     /// A program that reloads by a signal has started.
     pub(super) const fn on_start(&mut self, now: Instant) {
-        self.loading = Some(Loading { since: now, handled: None });
+        self.loading = Some(Loading { since: now, handled: None, found: Readiness::Unknown });
     }
 
     /// The signal whose handler returns at the end of the current reload.
@@ -105,7 +107,8 @@ impl Life {
 
     /// Whether the program may still drop signals. `readiness` is that of the [awaited handler](Self::awaited_handler).
     pub(super) fn poll_loading(&mut self, readiness: Option<Readiness>, now: Instant) -> bool {
-        let is_ready = readiness.is_none_or(|it| it == Readiness::Ready);
+        let Some(loading) = self.loading else { return false };
+        let is_ready = readiness.is_none_or(|it| it == Readiness::Ready || it == loading.found);
         let duration = if is_ready { LOADING_MIN } else { LOADING_MAX };
         self.loading.take_if(|it| it.since + duration <= now);
         self.loading.is_some()
@@ -151,10 +154,11 @@ impl Life {
             (Phase::Running, Census::Leader(Readiness::Starting), _) => return Step::Doze,
             (Phase::Running, Census::Leader(readiness), _) => {
                 let idle = if self.reload.is_some() { Step::Poll } else { Step::Wait };
-                let due = self.reload.take_if(|it| readiness == Readiness::Ready || it.1 <= now);
+                let has_handler = matches!(readiness, Readiness::Ready | Readiness::Deferred);
+                let due = self.reload.take_if(|it| has_handler || it.1 <= now);
                 let Some((signal, _)) = due else { return idle };
-                let handled = (readiness == Readiness::Ready).then_some(signal);
-                self.loading = Some(Loading { since: now, handled });
+                let handled = has_handler.then_some(signal);
+                self.loading = Some(Loading { since: now, handled, found: readiness });
                 return Step::Tell(signal);
             }
             (Phase::Running, Census::Leftovers, _) => (Phase::Settling, SETTLING, Step::Poll),
@@ -232,14 +236,16 @@ mod tests {
 
     #[test]
     fn a_reload_lasts_until_its_signal_has_a_handler_again() {
-        use Readiness::{Ready, Unknown};
-        for steps in [
-            [(0, Ready, true), (9, Unknown, true), (10, Ready, false)],
-            [(1, Unknown, true), (29, Unknown, true), (30, Unknown, false)],
+        use Readiness::{Deferred, Ready, Unknown};
+        for (before, steps) in [
+            (Ready, [(0, Ready, true), (9, Unknown, true), (10, Ready, false)]),
+            (Ready, [(1, Unknown, true), (29, Unknown, true), (30, Unknown, false)]),
+            (Ready, [(1, Deferred, true), (9, Deferred, true), (10, Ready, false)]),
+            (Deferred, [(0, Deferred, true), (1, Unknown, true), (2, Deferred, false)]),
         ] {
             let (mut life, start) = (Life::new(None), Instant::now());
             life.on_reload(Signal::USR2, start);
-            check(&mut life, start, &[(0, Leader(Ready), Tell(Signal::USR2))]);
+            check(&mut life, start, &[(0, Leader(before), Tell(Signal::USR2))]);
             assert_eq!(life.awaited_handler(), Some(Signal::USR2));
             for (second, readiness, is_loading) in steps {
                 let now = start + Duration::from_secs(second);

@@ -15,6 +15,8 @@ pub(crate) struct Process {
     /// A set of signals, with the lowest bit for signal 1.
     pub(crate) handled: u64,
     pub(crate) ignored: u64,
+    /// The signals that it blocks, or has yet to take.
+    pub(crate) deferred: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,6 +33,8 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Readiness {
     Ready,
+    /// It would wait. The program either reads its signals from a descriptor, or is busy.
+    Deferred,
     Unknown,
     /// It would kill a wrapper with its current step.
     Starting,
@@ -120,7 +124,10 @@ pub(super) fn readiness(all: &[Process], leader: Pid, signal: Signal) -> Readine
     let found = reachable(all, leader, signal, Process::handles);
     let is_meant_to_end = [Signal::INT, Signal::TERM, Signal::KILL].contains(&signal);
     let is_wrapped = found.iter().any(|it| it.id != leader || it.kind != Kind::Other);
-    if found.iter().any(|it| it.handles(signal) || is_meant_to_end && it.catches(signal)) {
+    let takes_it = |it: &&Process| it.handles(signal) || is_meant_to_end && it.catches(signal);
+    if found.iter().any(|it| takes_it(it) && it.deferred & bit(signal) != 0) {
+        Readiness::Deferred
+    } else if found.iter().any(takes_it) {
         Readiness::Ready
     } else if is_wrapped && !is_meant_to_end && !found.iter().any(|it| it.catches(signal)) {
         Readiness::Starting
@@ -188,6 +195,7 @@ mod tests {
                 is_in_background: word.contains('&'),
                 handled: mask("!", signal) | mask("exit", Signal::VTALARM),
                 ignored: 0,
+                deferred: mask("-blocks", signal),
             }
         };
         tree.split(' ').zip(1..).map(process).collect()
@@ -227,5 +235,12 @@ mod tests {
         let found = ["0sh 1sleep", "0server", "0flock 1server!"]
             .map(|it| readiness(&processes(it, Signal::HUP), Pid::INIT, Signal::HUP));
         assert_eq!(found, [Readiness::Starting, Readiness::Unknown, Readiness::Ready]);
+    }
+
+    #[test]
+    fn only_the_recipient_defers_a_reload() {
+        let found = ["0sh 1server!-blocks", "0master! 1worker!-blocks"]
+            .map(|it| readiness(&processes(it, Signal::HUP), Pid::INIT, Signal::HUP));
+        assert_eq!(found, [Readiness::Deferred, Readiness::Ready]);
     }
 }

@@ -120,3 +120,42 @@ fn haproxy_in_a_container_loses_no_request() {
     };
     check(start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
 }
+
+/// `haproxy` blocks its signals for a reload, and then discards those that have arrived. That may take long on a busy machine.
+#[test]
+#[ignore = "needs python3: use .ci/run processes"]
+fn a_stop_waits_for_a_reload_that_blocks_its_signals() {
+    const PROGRAM: &str = r#"
+import os, time
+from signal import *
+
+def reload(*_):
+    pthread_sigmask(SIG_BLOCK, [SIGUSR1, SIGUSR2])
+    os.write(1, b"the reload has begun\n")
+    time.sleep(4)
+    signal(SIGUSR1, SIG_IGN)
+    signal(SIGUSR1, stop)
+    pthread_sigmask(SIG_UNBLOCK, [SIGUSR1, SIGUSR2])
+
+def stop(*_):
+    os.write(1, b"the program drains\n")
+    os._exit(0)
+
+signal(SIGUSR1, stop)
+signal(SIGUSR2, reload)
+os.write(1, b"the program runs\n")
+while True:
+    time.sleep(1)
+"#;
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    place.write("in", r#"{{ keyOrDefault "n" "0" }}"#);
+    place.write("program.py", PROGRAM);
+    let arguments = ARGUMENTS.join("\n").replace("haproxy -W -f out", "python3 program.py");
+    let running = place.spawn("template", &Vec::from_iter(arguments.lines().skip(1)));
+    running.expect("the program runs");
+    agent.put("/v1/kv/n", "1");
+    running.expect("the reload has begun");
+    running.signal("TERM");
+    running.ends(12, "the program drains");
+}

@@ -18,10 +18,9 @@ use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::time::{Duration, Instant};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
-use tribune_state::catalog::Name;
 use tribune_state::receipt::Mark;
 use tribune_state::{Format, Snapshot, Store};
 
@@ -52,7 +51,7 @@ use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
-use crate::server::comparison::{HashJob, StateHash};
+use crate::shell::{Job, ShellInput, Start, Started};
 use crate::stats;
 use crate::view::{View, ViewVersion};
 
@@ -106,13 +105,38 @@ pub struct Restored {
 }
 
 impl Agent {
-    /// An agent that continues where `restored` ends. `seed` determines all of its random numbers.
-    pub fn new(config: Config, restored: Restored, seed: u64, now: Instant) -> Self {
-        Self::with_max_format(config, restored, seed, now, Format::NEWEST)
+    /// Starts an agent that continues where `restored` ends.
+    #[doc(hidden)]
+    pub fn start(config: Config, restored: Restored, start: Start<'_>) -> Started {
+        let Start {
+            seed,
+            now,
+            max_format,
+            entropy,
+            is_log_incomplete,
+            has_join_addresses,
+            security,
+            cache,
+        } = start;
+        let mut agent = Self::assemble(config, restored, seed, now, max_format);
+        if let Some(security) = security {
+            agent.handle(now, Input::Security(Box::new(security)));
+        }
+        if has_join_addresses {
+            agent.expect_join_addresses();
+        }
+        if is_log_incomplete {
+            agent.begin_repair();
+        }
+        if let Some(entropy) = entropy {
+            agent.enable_receipts(entropy);
+        }
+        let answers = cache.map(|it| agent.enable_cache(it));
+        Started { agent, answers }
     }
 
-    /// Like [`new`](Self::new), for a server that announces and opens no format after `cap`, unless its data has one.
-    pub fn with_max_format(
+    /// Creates the components.
+    pub(crate) fn assemble(
         config: Config,
         restored: Restored,
         seed: u64,
@@ -221,25 +245,60 @@ impl Agent {
         }
     }
 
-    /// Refuses the [lists of this agent](tribune_api::agent::AgentCall::is_list) that would take more than `len_max` bytes
-    /// of memory.
-    pub const fn limit_lists(&mut self, len_max: usize) {
-        self.local.list_len_max = len_max;
-    }
-
-    /// The wall clock shows `wall` at `now`. The shell reports it before its other inputs. Tokens, certificates
-    /// and time stamps follow this clock; leases, sessions and timeouts do not.
-    pub fn follow_clock(&mut self, now: Instant, wall: WallTime) {
-        if self.cx.follow_clock(now, wall)
-            && let Some(server) = &mut self.server
-        {
-            server.on_clock_set(&mut self.cx, &mut self.membership);
+    /// Processes one of the further inputs.
+    #[doc(hidden)]
+    pub fn handle_shell(&mut self, now: Instant, input: ShellInput) {
+        match input {
+            ShellInput::WallClock(wall) => {
+                if self.cx.follow_clock(now, wall)
+                    && let Some(server) = &mut self.server
+                {
+                    server.on_clock_set(&mut self.cx, &mut self.membership);
+                }
+            }
+            ShellInput::Handshake { address, clusters } => {
+                self.home.on_handshake(&address, &clusters);
+            }
+            ShellInput::ListLimit(len_max) => self.set_list_limit(len_max),
+            ShellInput::StopRetrying(id) => self.stop_retrying(now, id),
+            ShellInput::Missed(services) => self.lookups.on_missed(services),
+            ShellInput::AnswersChanged(change) => self.saving.on_answers_changed(change),
+            ShellInput::Hashed(hash) => {
+                self.cx.advance(now);
+                if let Some(server) = &mut self.server {
+                    server.on_hashed(&mut self.cx, &mut self.local, hash);
+                }
+            }
+            ShellInput::CacheSaved(result) => {
+                self.cx.advance(now);
+                self.saving.on_saved(now, result);
+            }
         }
     }
 
-    /// The end of the log was discarded, at this start or at an earlier one without [`Event::LogRepaired`] since.
-    /// Call this before the first input.
-    pub fn repair_log(&mut self) {
+    /// The next work for another thread. Ask after the outputs of each step are executed.
+    #[doc(hidden)]
+    pub fn poll_job(&mut self) -> Option<Job> {
+        match &mut self.server {
+            Some(server) => server.poll_hash_job().map(Job::Hash),
+            None => self.due_cache_job().map(Job::SaveCache),
+        }
+    }
+
+    /// The time of the last step.
+    pub(crate) const fn now(&self) -> Instant {
+        self.cx.now()
+    }
+
+    pub(crate) const fn is_server(&self) -> bool {
+        self.server.is_some()
+    }
+
+    pub(crate) const fn set_list_limit(&mut self, len_max: usize) {
+        self.local.list_len_max = len_max;
+    }
+
+    pub(crate) fn begin_repair(&mut self) {
         if let Some(server) = &mut self.server {
             server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair());
         }
@@ -421,12 +480,12 @@ impl Agent {
             Call::Tracked(write, mark) => return self.write(id, write, Some(mark), wait_max),
             Call::Read { read, seen } => {
                 let request = ServerRequest::Read(PendingRead::new(cx, read, seen, wait_max));
-                return self.start(id, request);
+                return self.start_request(id, request);
             }
             Call::Operator { call, pretty, request } => {
                 let leader_deadline = cx.leader_deadline(wait_max);
                 let call = PendingOperatorCall { call, pretty, request, leader_deadline };
-                return self.start(id, ServerRequest::OperatorCall(call));
+                return self.start_request(id, ServerRequest::OperatorCall(call));
             }
             Call::Lock(call) if let Some(server) = server => {
                 return server.wait_for_lock(cx, id, (call, None), wait_max);
@@ -501,11 +560,11 @@ impl Agent {
         wait_max: Option<Duration>,
     ) {
         let leader_deadline = self.cx.leader_deadline(wait_max);
-        self.start(id, ServerRequest::Write(PendingWrite { write, mark, leader_deadline }));
+        self.start_request(id, ServerRequest::Write(PendingWrite { write, mark, leader_deadline }));
     }
 
     /// Executes a request that needs the replicated state.
-    fn start(&mut self, id: RequestId, request: ServerRequest) {
+    fn start_request(&mut self, id: RequestId, request: ServerRequest) {
         match &mut self.server {
             Some(server) => server.start(&mut self.cx, &mut self.membership, id, request),
             // A client agent forwards these requests before they get here.
@@ -640,25 +699,6 @@ impl Agent {
     /// Whether other agents should call another server.
     fn is_leaving(&self) -> bool {
         self.leave.is_some() || self.server.as_ref().is_some_and(|it| it.raft().is_halted())
-    }
-
-    /// The next state to hash, on a thread that may take long. Pass the result to [`on_hashed`](Self::on_hashed). A
-    /// server whose shell never asks takes no part in the comparison of states.
-    pub fn poll_hash_job(&mut self) -> Option<HashJob> {
-        self.server.as_mut()?.poll_hash_job()
-    }
-
-    /// A [`HashJob`] has run.
-    pub fn on_hashed(&mut self, now: Instant, hash: StateHash) {
-        self.cx.advance(now);
-        if let Some(server) = &mut self.server {
-            server.on_hashed(&mut self.cx, &mut self.local, hash);
-        }
-    }
-
-    /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
-    pub fn on_missed(&mut self, services: BTreeSet<Name>) {
-        self.lookups.on_missed(services);
     }
 
     /// The version of the [view](Self::view). It changes whenever the view does.

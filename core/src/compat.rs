@@ -1,6 +1,8 @@
-//! Items of earlier releases that the request path no longer uses.
+//! Items of earlier releases that this one no longer uses.
 
 #![allow(deprecated, missing_docs)] // Each note names the item that has the documentation.
+
+mod agent;
 
 use tribune_api::dns::{Config, Rcode};
 use tribune_api::endpoint::Route;

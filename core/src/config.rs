@@ -71,7 +71,7 @@ pub struct Config {
     /// The keys to copy from another datacenter, if any.
     pub kv_replication: Option<KvReplication>,
     /// The wall-clock time at the start. Later times are this one plus the monotonic time since, until the
-    /// shell [reports](crate::Agent::follow_clock) that the clock was set.
+    /// shell reports that the clock was set.
     pub started: WallTime,
 }
 

@@ -25,6 +25,8 @@
 //! 4. `now` never goes back.
 //! 5. Report the result of every output that has one as an input. If the result never comes, the shell must
 //!    have crashed.
+//! 6. After executing the outputs, drain `Agent::poll_job`. `shell.rs` has these jobs, the settings of a start, and
+//!    further inputs.
 //!
 //! # How requests travel
 //!
@@ -78,6 +80,8 @@ pub mod request;
 pub mod rpc;
 pub mod security;
 mod server;
+#[doc(hidden)]
+pub mod shell;
 mod stats;
 pub mod subscription;
 mod tolerated;

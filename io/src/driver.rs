@@ -29,7 +29,9 @@ use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::id_map::IdMap;
 use tribune_base::time::{Duration, Instant};
+use tribune_core::comparison::HashJob;
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
+use tribune_core::shell::{Job, ShellInput, Started};
 use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
 use tribune_local::{CheckOutcome, CheckSpec, RunId};
 use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
@@ -65,7 +67,7 @@ pub trait Checks: Clone + Send + Sync + 'static {
 
 /// An [`Agent`] with its disk, its connections and its waiting clients.
 pub struct Driver<W, S, C, N: Net> {
-    agent: Agent,
+    pub(crate) agent: Agent,
     handle: AgentHandle,
     clock: Clock,
     queue: mpsc::UnboundedReceiver<ToAgent>,
@@ -170,12 +172,10 @@ pub enum Stopped {
 }
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
-    /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
-    pub fn new(mut agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
-        if parts.wal.is_incomplete() {
-            agent.repair_log();
-        }
-        agent.track_writes(parts.ids.draw());
+    /// Returns a driver for an agent, and a handle for other tasks. `clock` gives the time of the agent.
+    #[doc(hidden)]
+    pub fn start(started: Started, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
+        let Started { agent, answers } = started;
         parts.rpc.set_protection(parts.protection.clone());
         let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
@@ -226,6 +226,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             upload: UploadReservation::default(),
             saving_cache: None,
         };
+        if let Some(answers) = answers {
+            driver.restore_answers(answers);
+        }
         (driver, handle)
     }
 
@@ -332,7 +335,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Reports the wall-clock time. Returns the time of the agent.
     fn follow_clock(&mut self) -> Instant {
         let Some((now, wall)) = self.clock.both() else { return self.clock.now() };
-        self.agent.follow_clock(now, wall);
+        self.agent.handle_shell(now, ShellInput::WallClock(wall));
         now
     }
 
@@ -453,7 +456,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             return;
         }
         for (address, clusters) in self.rpc.take_handshakes() {
-            self.agent.on_handshake(&address, &clusters);
+            self.agent.handle_shell(self.clock.now(), ShellInput::Handshake { address, clusters });
         }
         for result in results.drain(..) {
             self.on_result(result);
@@ -501,7 +504,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 self.clients.insert(id, client);
                 // The budget sees such a list only after it is built.
                 if matches!(&call, tribune_core::Call::Agent(call, _) if call.is_list()) {
-                    self.agent.limit_lists(self.handle.budget().answer_len_max());
+                    let len_max = self.handle.budget().answer_len_max();
+                    self.agent.handle_shell(now, ShellInput::ListLimit(len_max));
                 }
                 self.agent.handle(now, Input::Request { id, call, wait_max });
             }
@@ -519,11 +523,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
-            ToAgent::StopRetrying(id) => self.agent.stop_retrying(now, id),
-            ToAgent::Hashed(hash) => self.agent.on_hashed(now, hash),
-            ToAgent::Missed(services) => self.agent.on_missed(services),
-            ToAgent::AnswersChanged(change) => self.agent.on_answers_changed(change),
-            ToAgent::CacheSaved(result) => self.agent.on_cache_saved(now, result),
+            ToAgent::Shell(input) => self.agent.handle_shell(now, input),
             ToAgent::Stop => self.agent.handle(now, Input::Stop),
         }
     }
@@ -555,21 +555,27 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             self.rpc.set_origins(self.origins.clone());
         }
         self.rpc.follow_evictions(self.agent.evicted());
-        if let Some(job) = self.agent.poll_hash_job() {
-            let (storage, messages) = (self.storage.clone(), self.messages());
-            self.edge.spawn(async move {
-                if let Ok(hash) = storage.hash(job).await {
-                    _ = messages.send(ToAgent::Hashed(hash));
-                }
-            });
-        }
         let mut stop = false;
         while let Some(output) = self.outputs.pop_front() {
             stop |= matches!(output, Output::Stop);
             self.execute(now, output);
         }
-        self.save_cache();
+        while let Some(job) = self.agent.poll_job() {
+            match job {
+                Job::Hash(job) => self.hash(job),
+                Job::SaveCache(job) => self.save_cache(job),
+            }
+        }
         stop
+    }
+
+    fn hash(&self, job: HashJob) {
+        let (storage, messages) = (self.storage.clone(), self.messages());
+        self.edge.spawn(async move {
+            if let Ok(hash) = storage.hash(job).await {
+                _ = messages.send(ToAgent::Shell(ShellInput::Hashed(hash)));
+            }
+        });
     }
 
     /// Starts to measure how long the batch takes.

@@ -13,9 +13,8 @@ use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::comparison::StateHash;
-use tribune_core::saved_cache::CacheChange;
 use tribune_core::security::Security;
+use tribune_core::shell::ShellInput;
 use tribune_core::{Call, Input, Reply, RequestId, View};
 use tribune_state::catalog::Name;
 use tribune_state::trust;
@@ -64,16 +63,8 @@ pub(crate) enum ToAgent {
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
     Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
-    /// The client of this write may have gone.
-    StopRetrying(RequestId),
-    /// The state is hashed.
-    Hashed(StateHash),
-    /// The lookups of these services have found no instance.
-    Missed(BTreeSet<Name>),
-    /// The last answers for DNS have changed.
-    AnswersChanged(CacheChange),
-    /// The attempt to save the cache has ended, with the length of the file or with an error.
-    CacheSaved(Result<usize, String>),
+    /// One of the further inputs.
+    Shell(ShellInput),
     /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,
@@ -164,7 +155,7 @@ impl AgentHandle {
     pub(crate) fn report_missed(&self, services: BTreeSet<Name>) {
         if !services.is_empty() {
             // This fails only if the agent has stopped.
-            let _ = self.shared.messages.send(ToAgent::Missed(services));
+            let _ = self.shared.messages.send(ToAgent::Shell(ShellInput::Missed(services)));
         }
     }
 
@@ -265,7 +256,7 @@ impl Submitted<'_> {
         {
             self.retries = false;
             // This fails only if the agent has stopped.
-            let _ = shared.messages.send(ToAgent::StopRetrying(self.id));
+            let _ = shared.messages.send(ToAgent::Shell(ShellInput::StopRetrying(self.id)));
         }
         reply
     }

@@ -22,7 +22,7 @@ impl Agent {
             return self.tokens.resolve(&mut self.cx, id, token);
         }
         let confirmation = PendingRead::confirmation(&self.cx, wait_max);
-        self.start(id, ServerRequest::Read(confirmation));
+        self.start_request(id, ServerRequest::Read(confirmation));
     }
 
     /// Applies the settings of a new configuration.

@@ -1,6 +1,6 @@
 //! A client agent's part in the [saved cache](crate::saved_cache).
 
-use std::{io, iter};
+use std::iter;
 
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use crate::client::saved_cache::{
     SavedAnswer, SavedToken, Schedule,
 };
 use crate::event::Event;
+use crate::shell::{CacheSource, RestoredAnswers};
 
 /// The state of the file.
 #[derive(Debug, Default)]
@@ -25,34 +26,36 @@ pub(super) struct SavedCacheState {
     error: Option<String>,
 }
 
-impl Agent {
-    /// Makes this client agent save its cache, and restores what the `file` has. Returns the last answers, for the
-    /// [store](crate::fallback::Store::restore) of the shell. Call this before the first request.
-    pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) -> Vec<SavedAnswer> {
-        let mut file = file.map(io::Cursor::new);
-        self.restore_cache_from(scope, saved_cache::AGE_MAX, file.as_mut().map(|it| it as _))
+impl SavedCacheState {
+    pub(super) fn on_answers_changed(&mut self, change: CacheChange) {
+        self.schedule.on_change(Some(change));
     }
 
-    /// The same without a copy of the file in memory. The restored views end when they have the age `age_max`.
-    #[doc(hidden)]
-    pub fn restore_cache_from(
-        &mut self,
-        scope: CacheScope,
-        age_max: Duration,
-        file: Option<&mut dyn CacheFile>,
-    ) -> Vec<SavedAnswer> {
+    pub(super) fn on_saved(&mut self, now: Instant, result: Result<usize, String>) {
+        self.schedule.end(now, result.as_ref().ok().copied());
+        self.error = result.err();
+    }
+}
+
+impl Agent {
+    /// Makes this client agent save its cache, and restores what its file has.
+    pub(crate) fn enable_cache(&mut self, source: CacheSource<'_>) -> RestoredAnswers {
+        let CacheSource { scope, age_max, file } = source;
         self.saving.scope = scope;
-        let Some(file) = file.filter(|_| scope != CacheScope::Off) else { return Vec::new() };
+        let Some(file) = file.filter(|_| scope != CacheScope::Off) else {
+            return RestoredAnswers { all: Vec::new(), age_max };
+        };
         // The new file lacks what this agent may no longer use.
         self.saving.schedule.on_change(Some(CacheChange::Names));
-        self.read_cache(age_max, file).unwrap_or_else(|reason| {
+        let all = self.read_cache(age_max, file).unwrap_or_else(|reason| {
             let problem =
                 format!("The file {PATH} in the data directory {reason}, and is ignored.");
             let advice = "The agent fills its cache again from its servers.";
             let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
             self.cx.event(Event::Found(Box::new(finding)));
             Vec::new()
-        })
+        });
+        RestoredAnswers { all, age_max }
     }
 
     fn read_cache(
@@ -86,14 +89,7 @@ impl Agent {
         Ok(answers)
     }
 
-    /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
-    pub fn on_answers_changed(&mut self, change: CacheChange) {
-        self.saving.schedule.on_change(Some(change));
-    }
-
-    /// The cache to save, if that is due. Report the result to [`on_cache_saved`](Self::on_cache_saved). Ask after the outputs of
-    /// each step are executed.
-    pub fn poll_cache_job(&mut self) -> Option<CacheJob> {
+    pub(super) fn due_cache_job(&mut self) -> Option<CacheJob> {
         let change = self.lookups.take_change(self.saving.scope);
         self.saving.schedule.on_change(change);
         if self.saving.schedule.is_in_use() {
@@ -110,13 +106,6 @@ impl Agent {
     pub fn last_cache_job(&mut self) -> Option<CacheJob> {
         let is_in_use = self.saving.scope != CacheScope::Off && self.saving.schedule.is_in_use();
         is_in_use.then(|| self.cache_job())
-    }
-
-    /// A [`CacheJob`] has ended, with the length of the file or with an error.
-    pub fn on_cache_saved(&mut self, now: Instant, result: Result<usize, String>) {
-        self.cx.advance(now);
-        self.saving.schedule.end(now, result.as_ref().ok().copied());
-        self.saving.error = result.err();
     }
 
     /// That the last save has failed.

@@ -44,15 +44,7 @@ impl Agent {
         self.cx.directory.origins()
     }
 
-    /// The agent at `address` has named these [clusters](Self::clusters) in the handshake of a connection. Call this
-    /// before its responses are handled: they may show a recovery sooner than gossip does.
-    pub fn on_handshake(&mut self, address: &str, clusters: &[ClusterId]) {
-        self.home.on_handshake(address, clusters);
-    }
-
-    /// Says that the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
-    /// this agent in, and a single server does not begin one.
-    pub fn await_join_addresses(&mut self) {
+    pub(crate) fn expect_join_addresses(&mut self) {
         self.membership.await_join_addresses();
     }
 

@@ -12,15 +12,12 @@ use crate::rpc::{Forward, Request};
 use crate::tracking::{Next, OwnWrites};
 
 impl Agent {
-    /// From now on, this agent finds out what became of a write that gets no response. Secrets follow from `entropy`,
-    /// so it must be unpredictable, and new at each start. Call this before the first request.
-    pub fn track_writes(&mut self, entropy: Uuid) {
+    /// From now on, this agent finds out what became of a write that gets no response.
+    pub(crate) fn enable_receipts(&mut self, entropy: Uuid) {
         self.cx.own_writes.get_or_insert_with(|| OwnWrites::new(entropy));
     }
 
-    /// The client of a write may have gone. The attempt in progress goes on and gives the reply, but no other follows.
-    #[doc(hidden)]
-    pub fn stop_retrying(&mut self, now: Instant, id: RequestId) {
+    pub(super) fn stop_retrying(&mut self, now: Instant, id: RequestId) {
         self.cx.advance(now);
         let wall = self.cx.wall();
         if let Some(writes) = &mut self.cx.own_writes {

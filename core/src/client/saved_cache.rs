@@ -1,8 +1,8 @@
 //! The file in which a client agent keeps its views and its last answers for DNS, so that it can restart in an outage.
 //!
 //! ```text
-//!   start:  file ──> Agent::restore_cache ──> the last answers, for the shell
-//!   later:  Agent::poll_cache_job ──> CacheJob::write, on another thread ──> file ──> Agent::on_cache_saved
+//!   start:  file ──> Agent::start ──> the last answers, for the shell
+//!   later:  Job::SaveCache ──> CacheJob::write, on another thread ──> file ──> ShellInput::CacheSaved
 //! ```
 //!
 //! # What holds

@@ -12,7 +12,9 @@ use crate::world::server_config;
 fn receive(input: impl FnOnce(&Agent) -> Input) -> (Agent, Vec<Output>) {
     let mut config = server_config("n1", NodeId(Uuid(1)), "10.0.0.1", "dc1");
     config.bootstrap_expect = 1;
-    let mut agent = Agent::new(config, Restored::default(), 1, Instant::START);
+    let mut agent =
+        Agent::start(config, Restored::default(), crate::world::plain_start(1, Instant::START))
+            .agent;
     agent.handle_timeout(Instant::START);
     while agent.poll_output().is_some() {}
     agent.handle(Instant::START, input(&agent));

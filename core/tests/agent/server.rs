@@ -36,7 +36,9 @@ impl Server {
     /// Starts a server. It is not the leader until its first log writes are flushed.
     fn start() -> Self {
         let config = server_config("n1", NodeId(Uuid(1)), "127.0.0.1", "dc1");
-        let agent = Agent::new(config, Restored::default(), 1, Instant::START);
+        let agent =
+            Agent::start(config, Restored::default(), crate::world::plain_start(1, Instant::START))
+                .agent;
         let mut server = Self {
             agent,
             now: Instant::START,

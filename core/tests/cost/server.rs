@@ -11,11 +11,12 @@ use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::request::{Exchange, IncomingRequest, Requester};
+use tribune_core::shell::Start;
 use tribune_core::{
     Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
 };
 use tribune_state::kv_history::Rule;
-use tribune_state::{Registration, Service, mass_failure};
+use tribune_state::{Format, Registration, Service, mass_failure};
 
 use crate::sample::Sample;
 use crate::world::exchange::{Progress, advance, environment};
@@ -60,7 +61,17 @@ impl Server {
             ..Settings::default()
         };
         config.agent.limits = context.limits;
-        let agent = Agent::new(config, Restored::default(), 1, Instant::START);
+        let start = Start {
+            seed: 1,
+            now: Instant::START,
+            max_format: Format::NEWEST,
+            entropy: None,
+            is_log_incomplete: false,
+            has_join_addresses: false,
+            security: None,
+            cache: None,
+        };
+        let agent = Agent::start(config, Restored::default(), start).agent;
         let ids = vec![("HASH", "a".repeat(64)), ("/ID", format!("/{}", Uuid(2)))];
         let mut server = Self {
             agent,

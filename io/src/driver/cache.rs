@@ -6,7 +6,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::warn;
 use tribune_base::time::Duration;
-use tribune_core::saved_cache::{self, CacheFile, CacheJob, CacheScope};
+use tribune_core::saved_cache::{self, CacheJob};
+use tribune_core::shell::{RestoredAnswers, ShellInput};
 
 use super::{Checks, Driver, Storage};
 use crate::disk::wal::Wal;
@@ -14,32 +15,17 @@ use crate::handle::ToAgent;
 use crate::net::Net;
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
-    /// Makes a client agent save its cache, and restores what the `file` has. Call this before [`run`](Self::run).
-    pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) {
-        let mut file = file.map(io::Cursor::new);
-        self.restore_cache_from(scope, saved_cache::AGE_MAX, file.as_mut().map(|it| it as _));
-    }
-
-    /// The same without a copy of the file in memory. The restored views end when they have the age `age_max`.
-    #[doc(hidden)]
-    pub fn restore_cache_from(
-        &mut self,
-        scope: CacheScope,
-        age_max: Duration,
-        file: Option<&mut dyn CacheFile>,
-    ) {
-        let answers = self.agent.restore_cache_from(scope, age_max, file);
+    /// Gives the edge the last answers of the saved cache, and makes it report their changes.
+    pub(crate) fn restore_answers(&self, answers: RestoredAnswers) {
         let (view, now) = (self.agent.view(), self.clock.now());
         let messages = self.messages();
-        let on_change = move |it| _ = messages.send(ToAgent::AnswersChanged(it));
-        self.handle.shared().edge.restore_answers(age_max, answers, &view, now, on_change);
+        let on_change = move |it| _ = messages.send(ToAgent::Shell(ShellInput::AnswersChanged(it)));
+        let edge = &self.handle.shared().edge;
+        edge.restore_answers(answers.age_max, answers.all, &view, now, on_change);
     }
 
-    /// Starts a save, if one is due.
-    pub(super) fn save_cache(&mut self) {
-        if let Some(job) = self.agent.poll_cache_job() {
-            self.saving_cache = Some(self.spawn_save(job));
-        }
+    pub(super) fn save_cache(&mut self, job: CacheJob) {
+        self.saving_cache = Some(self.spawn_save(job));
     }
 
     /// Saves the cache of an agent that has stopped.
@@ -71,7 +57,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             {
                 warn!(%error, "cannot delete {}: delete it before the next start", saved_cache::PATH);
             }
-            _ = messages.send(ToAgent::CacheSaved(result.map_err(|it| it.to_string())));
+            let result = result.map_err(|it| it.to_string());
+_ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));
         })
     }
 }

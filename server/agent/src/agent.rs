@@ -47,8 +47,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 use tribune_api::agent::AgentCall;
+use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
-use tribune_core::{Agent, Call, Input, PoolKind};
+use tribune_core::shell::{Start, Started};
+use tribune_core::{Agent, Call, PoolKind};
 use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};
 use tribune_io::engine::Engine;
@@ -170,18 +172,13 @@ fn run_agent<S: Storage>(
     let encryption = (lan.encryption(), wan.encryption());
     let settings =
         settings::agent(&config, Arc::clone(&context), found.node_id, encryption, clock::wall());
-    info!(
-        node = config.node_name,
-        id = %found.node_id,
-        datacenter = config.datacenter,
-        version = settings::VERSION,
-        "Tribune agent running"
-    );
+    log_start(&config, found.node_id);
     let (wal, wal_events) = (found.wal, found.wal_events);
+    let (is_log_incomplete, entropy) = (wal.is_incomplete(), ids.draw());
     let rpc = rpc(&config, Preamble::new(settings.id.into(), &config.datacenter), files);
     let on_edge = edge.handle().clone();
     let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
-    let security = Input::Security(Box::new(credentials.security()));
+    let security = credentials.security();
     let live = LiveSettings::new(&config, credentials, files);
     let checks = live.checks.clone();
     let dns = live.dns.clone();
@@ -206,13 +203,19 @@ fn run_agent<S: Storage>(
     };
     let (core, max_format) = (found.core, config.max_format);
     let joins = !(config.join.retry_join.is_empty() && config.join.start_join.is_empty());
+    let mut cache = SavedCache::open(&config);
     let agent = move || {
-        let mut agent = Agent::with_max_format(settings, core, seed, Instant::START, max_format);
-        agent.handle(Instant::START, security);
-        if joins {
-            agent.await_join_addresses();
-        }
-        agent
+        let start = Start {
+            seed,
+            now: Instant::START,
+            max_format,
+            entropy: Some(entropy),
+            is_log_incomplete,
+            has_join_addresses: joins,
+            security: Some(security),
+            cache: cache.as_mut().map(SavedCache::source),
+        };
+        Agent::start(settings, core, start)
     };
     let (node_thread, handle, stopped) = spawn(&config, files, agent, parts)?;
     // The ports are taken now. A second agent that fails to start must not replace and then remove the file
@@ -228,6 +231,16 @@ fn run_agent<S: Storage>(
     // The agent's thread ends with its driver, and the write-ahead log's thread ends with it.
     let ended = node_thread.join();
     final_result(outcome, ended.is_err())
+}
+
+fn log_start(config: &Config, id: NodeId) {
+    info!(
+        node = config.node_name,
+        %id,
+        datacenter = config.datacenter,
+        version = settings::VERSION,
+        "Tribune agent running"
+    );
 }
 
 /// Returns the state of the connections to other agents. Client agents follow the `fast_failover` of each server.
@@ -283,7 +296,7 @@ struct Sockets {
 fn spawn<S: Storage>(
     config: &Config,
     files: OpenFiles,
-    agent: impl FnOnce() -> Agent + Send + 'static,
+    agent: impl FnOnce() -> Started + Send + 'static,
     parts: impl FnOnce(Sockets) -> Parts<Box<dyn Wal>, S, Checks, AgentNet> + Send + 'static,
 ) -> Result<(thread::JoinHandle<()>, AgentHandle, oneshot::Receiver<Stopped>), Failed> {
     let (started, handle) = oneshot::channel();
@@ -294,7 +307,6 @@ fn spawn<S: Storage>(
     let waiting_max = answers_probes(config).then(|| files.waiting_max());
     let engine = Engine::new(config.containers.endpoint.clone());
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
-    let cache = SavedCache::open(config);
     let thread = thread::Builder::new().name("node".into()).spawn(move || {
         runtime.block_on(async move {
             let sockets = match Sockets::bind(&listen, gossip, waiting_max).await {
@@ -304,11 +316,8 @@ fn spawn<S: Storage>(
                     return;
                 }
             };
-            let (mut driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
+            let (mut driver, handle) = Driver::start(agent(), Clock::start(), parts(sockets));
             driver.set_engine(engine);
-            if let Some(SavedCache { scope, age_max, mut file }) = cache {
-                driver.restore_cache_from(scope, age_max, file.as_mut().map(|it| it as _));
-            }
             // The main thread waits for both values.
             let _ = started.send(Ok(handle));
             let _ = ended.send(driver.run().await);

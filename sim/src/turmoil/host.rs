@@ -14,6 +14,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
 use tribune_core::join::{self, RetryPolicy, Source};
+use tribune_core::shell::Start;
 use tribune_core::{Agent, Config, PoolKind, Restored};
 use tribune_io::clock::Clock;
 use tribune_io::dns::{Catalog, Settings, serve_udp};
@@ -32,7 +33,8 @@ use tribune_io::rpc::{Limits, Preamble, Rpc};
 use tribune_io::tls::certificate::Node;
 use tribune_io::tls::issue::{Authority, Key, Subject};
 use tribune_io::tls::{self, AgentTls, Material};
-use tribune_state::Store;
+use tribune_io::wal::Wal as _;
+use tribune_state::{Format, Store};
 
 use super::checks::SimChecks;
 use super::client::TOKEN;
@@ -194,8 +196,18 @@ impl Host {
         if let Some(authority) = &profile.authority {
             parts.rpc.set_tls(self.tls(authority)?);
         }
-        let agent = Agent::new(config, restored, seed, Instant::START);
-        let (driver, handle) = Driver::new(agent, Clock::simulated(), parts);
+        let start = Start {
+            seed,
+            now: Instant::START,
+            max_format: Format::NEWEST,
+            entropy: Some(parts.ids.draw()),
+            is_log_incomplete: parts.wal.is_incomplete(),
+            has_join_addresses: false,
+            security: None,
+            cache: None,
+        };
+        let started = Agent::start(config, restored, start);
+        let (driver, handle) = Driver::start(started, Clock::simulated(), parts);
         *self.agent.lock() = Some(handle.clone());
         let catalog = Arc::new(Catalog::new(handle.clone(), dns, None));
         let packets = self.net.bind(any_address(DNS_PORT)).await?;

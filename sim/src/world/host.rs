@@ -34,6 +34,7 @@ mod transport;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Cursor;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -44,11 +45,13 @@ use tribune_api::diagnosis::{DownServices, Finding, OutageTracker};
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::saved_cache::CacheScope;
+use tribune_core::comparison::StateHash;
+use tribune_core::saved_cache::{self, CacheScope};
+use tribune_core::shell::{CacheSource, Job, ShellInput, Start};
 use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion, recovery};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
-use tribune_state::Snapshot;
+use tribune_state::{Format, Snapshot};
 
 use self::attempt::InProgress;
 pub(super) use self::edge::Sender;
@@ -155,6 +158,8 @@ pub(super) enum HostEvent {
     LookupDue(RequestId),
     /// The agent gets an input.
     Input(Box<Input>),
+    /// The state is hashed.
+    Hashed(StateHash),
     /// The task that joins a pool has waited for this time.
     Join(PoolKind, SimTime),
     /// The shell stores the members of the pool.
@@ -236,6 +241,11 @@ impl Host {
         agent.handle(now, input);
     }
 
+    fn handle_shell(&mut self, input: ShellInput) {
+        let (agent, now) = self.stepping();
+        agent.handle_shell(now, input);
+    }
+
     /// Returns the published view.
     pub(super) fn view(&mut self) -> Arc<View> {
         let agent = self.agent.as_ref().expect("an agent is up during its step");
@@ -283,16 +293,20 @@ impl World {
         restored.recover = disk.peers.as_ref().map(|it| {
             recovery::configuration(it, &restored.raft, host.id).expect("peers.json is valid")
         });
-        let mut agent = Agent::new(config, restored, choice.draw(), Instant::START);
-        if tracks_writes {
-            agent.track_writes(host.new_id(n));
-        }
-        if disk.is_incomplete {
-            agent.repair_log();
-        }
-        if self.plan.setup.saves_cache && !host.is_server {
-            agent.restore_cache(CacheScope::All, disk.cache.as_deref());
-        }
+        let mut file = disk.cache.as_deref().map(Cursor::new);
+        let file = file.as_mut().map(|it| it as _);
+        let cache = CacheSource { scope: CacheScope::All, age_max: saved_cache::AGE_MAX, file };
+        let start = Start {
+            seed: choice.draw(),
+            now: Instant::START,
+            max_format: Format::NEWEST,
+            entropy: tracks_writes.then(|| host.new_id(n)),
+            is_log_incomplete: disk.is_incomplete,
+            has_join_addresses: false,
+            security: None,
+            cache: (self.plan.setup.saves_cache && !host.is_server).then_some(cache),
+        };
+        let agent = Agent::start(config, restored, start).agent;
         oracle.entropy.on_start(&mut oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
         host.shell.version.applied = disk.covered();
@@ -438,6 +452,9 @@ impl World {
             }),
             HostEvent::LookupDue(id) => self.step(n, |world| world.on_lookup_due(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
+            HostEvent::Hashed(hash) => {
+                self.step(n, |world| world.hosts[n].handle_shell(ShellInput::Hashed(hash)));
+            }
             HostEvent::Join(pool, at) => self.run_joiner(n, pool, at),
             HostEvent::StoreMembers => self.list_members(n),
             HostEvent::Upload(id, request) => self.send_upload_step(n, id, *request),
@@ -469,7 +486,7 @@ impl World {
         let Some(agent) = &mut host.agent else { return };
         let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
         host.shell.had_cluster = agent.origin().is_some();
-        agent.follow_clock(host.shell.now, wall);
+        agent.handle_shell(host.shell.now, ShellInput::WallClock(wall));
         if !agent.is_acting() {
             self.oracles.of(n).on_pause(n);
         }
@@ -485,12 +502,8 @@ impl World {
     /// Executes the outputs of a step. `before` is `None` for a client agent.
     fn finish_step(&mut self, n: usize, before: Option<Before>, had_timeout: bool) {
         let (host, mut outputs) = (&mut self.hosts[n], take(&mut self.outputs));
-        let (agent, now) = host.stepping();
+        let (agent, _) = host.stepping();
         outputs.extend(std::iter::from_fn(|| agent.poll_output()));
-        while let Some(job) = agent.poll_hash_job() {
-            agent.on_hashed(now, job.run());
-            outputs.extend(std::iter::from_fn(|| agent.poll_output()));
-        }
         // Publish the view before any reply, so that a client sees its own write in its next read.
         let version = agent.version();
         let has_new_views = host.shell.version.local_views != version.local_views;
@@ -516,9 +529,11 @@ impl World {
         let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
         outputs.drain(..).for_each(|it| self.execute(n, it));
         self.outputs = outputs;
-        if let Some(job) = self.hosts[n].agent.as_mut().and_then(|it| it.poll_cache_job()) {
-            let bytes = job.encode(Vec::new());
-            self.start_task(n, Task::SaveCache(bytes));
+        while let Some(job) = self.hosts[n].agent.as_mut().and_then(|it| it.poll_job()) {
+            match job {
+                Job::Hash(job) => self.schedule(n, self.now, HostEvent::Hashed(job.run())),
+                Job::SaveCache(job) => self.start_task(n, Task::SaveCache(job.encode(Vec::new()))),
+            }
         }
         self.settle_memory(n);
         self.set_timer(n);

@@ -5,6 +5,7 @@ use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Peer, Recipient, RpcError};
+use tribune_core::shell::ShellInput;
 
 use super::net::Net;
 use super::request::http_request;
@@ -93,6 +94,7 @@ impl World {
                 } else {
                     self.check_datacenter(&name, from);
                 }
+                self.report_handshake(id, to, &name);
                 self.pending.insert(id, name.clone());
                 if let rpc::Call::Forward(forward) = call {
                     self.handle_forwarded(&name, id, wait, forward);
@@ -110,6 +112,18 @@ impl World {
                 self.respond(id, result);
             }
             (Sent::Message(_) | Sent::Cancel(_) | Sent::Response { .. }, _) => {}
+        }
+    }
+
+    /// Tells a caller the clusters of the agent `name`, which it has called at `address`.
+    fn report_handshake(&mut self, id: IncomingId, address: &str, name: &str) {
+        let clusters = self.agent(name).clusters().to_vec();
+        let caller = self.hosts.get_mut(&self.callers[id.connection as usize].0).unwrap();
+        if let Some(agent) = &mut caller.agent {
+            agent.handle_shell(
+                self.now,
+                ShellInput::Handshake { address: address.into(), clusters },
+            );
         }
     }
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use tribune_api::plan::Context;
 use tribune_base::id::NodeId;
-use tribune_base::time::{Duration, WallTime};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::Config;
 use tribune_core::config::{SEGMENT_META, Wan};
+use tribune_core::shell::Start;
 use tribune_raft as raft;
+use tribune_state::Format;
 
 use super::World;
 
@@ -72,5 +74,19 @@ pub fn server_config(name: &str, id: NodeId, address: &str, datacenter: &str) ->
         tombstone_ttl: Duration::from_secs(900),
         kv_replication: None,
         started: WallTime(0),
+    }
+}
+
+/// The start of an agent without receipts, keys or a saved cache.
+pub const fn plain_start(seed: u64, now: Instant) -> Start<'static> {
+    Start {
+        seed,
+        now,
+        max_format: Format::NEWEST,
+        entropy: None,
+        is_log_incomplete: false,
+        has_join_addresses: false,
+        security: None,
+        cache: None,
     }
 }

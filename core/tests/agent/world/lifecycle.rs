@@ -1,11 +1,13 @@
 //! Starting, stopping and pausing agents, and changing their disks and identities.
 
+use tribune_base::id::Uuid;
 use tribune_core::security::Security;
+use tribune_core::shell::Start;
 use tribune_core::{Agent, Input, Restored};
 use tribune_raft as raft;
 use tribune_state::Store;
 
-use super::{Arrival, Disk, Host, World};
+use super::{Arrival, Disk, Host, World, plain_start};
 
 impl World {
     /// Starts an agent from the content of its disk.
@@ -24,13 +26,12 @@ impl World {
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;
-        let agent = host.agent.insert(Agent::new(config, restored, seed, now));
-        if self.tracks_writes {
-            agent.track_writes(tribune_base::id::Uuid(seed.into()));
-        }
-        if let Some(tls) = self.tls {
-            agent.handle(now, Input::Security(Box::new(Security { tls, ..Security::default() })));
-        }
+        let start = Start {
+            entropy: self.tracks_writes.then_some(Uuid(seed.into())),
+            security: self.tls.map(|tls| Security { tls, ..Security::default() }),
+            ..plain_start(seed, now)
+        };
+        host.agent = Some(Agent::start(config, restored, start).agent);
         self.drain(name);
     }
 
@@ -103,6 +104,7 @@ impl World {
     }
 
     /// Makes a running server doubt the end of its log, as a late heartbeat for its predecessor does.
+    #[allow(deprecated, reason = "no input has this effect on a running server")]
     pub fn repair_log(&mut self, name: &str) {
         self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap().repair_log();
     }

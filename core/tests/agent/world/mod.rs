@@ -26,7 +26,7 @@ use tribune_core::security::TlsStatus;
 use tribune_core::{Agent, Input, RequestId};
 use tribune_raft as raft;
 
-pub use config::server_config;
+pub use config::{plain_start, server_config};
 use disk::Disk;
 use net::Losses;
 pub use net::Sent;

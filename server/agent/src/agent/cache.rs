@@ -6,15 +6,16 @@ use std::{fs, io};
 
 use tracing::warn;
 use tribune_core::saved_cache::{self, CacheScope};
+use tribune_core::shell::CacheSource;
 use tribune_io::storage;
 
 use crate::config::Config;
 
 /// What the agent saves, and what it has saved before.
 pub(super) struct SavedCache {
-    pub(super) scope: CacheScope,
-    pub(super) age_max: Duration,
-    pub(super) file: Option<fs::File>,
+    scope: CacheScope,
+    age_max: Duration,
+    file: Option<fs::File>,
 }
 
 impl SavedCache {
@@ -37,6 +38,11 @@ impl SavedCache {
             }
         };
         Some(Self { scope, age_max: config.catalog.saved_cache_age_max, file })
+    }
+
+    pub(super) fn source(&mut self) -> CacheSource<'_> {
+        let file = self.file.as_mut().map(|it| it as _);
+        CacheSource { scope: self.scope, age_max: self.age_max, file }
     }
 }
 

@@ -7,10 +7,11 @@ use tribune_base::cbor;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Kinship, Reply, RpcError};
+use tribune_core::shell::ShellInput;
 
 use super::config::DATACENTERS;
 use super::transport::Traffic;
-use super::{Event, HostEvent, RESET, Sender, Subject, World};
+use super::{Event, Host, HostEvent, RESET, Sender, Subject, World};
 
 impl World {
     /// Returns the connection id of the calls that an agent makes, which changes when the agent restarts.
@@ -54,6 +55,14 @@ impl World {
         let Some(to) = self.machine_at(address) else {
             return self.fail_call(id, RpcError::Unsent, NO_HOST);
         };
+        if let Some(clusters) = self.machine(to).agent().map(|it| it.clusters().to_vec())
+            && let Some(Host { agent: Some(caller), shell, .. }) = self.hosts.get_mut(n)
+        {
+            caller.handle_shell(
+                shell.now,
+                ShellInput::Handshake { address: address.into(), clusters },
+            );
+        }
         if self.kinship(n, to) < call.kinship() {
             return self.fail_call(id, RpcError::Unsent, RESET);
         }

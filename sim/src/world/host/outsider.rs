@@ -11,9 +11,11 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::join::Source;
 use tribune_core::rpc::{self, Forward, IncomingId, Peer, Reply, RpcError};
 use tribune_core::security::{Security, TlsStatus};
+use tribune_core::shell::Start;
 use tribune_core::{
     Agent, Attempt, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
 };
+use tribune_state::Format;
 
 use super::transport::Traffic;
 use super::{Arrival, Event, Host, HostEvent, RESET, Subject, World, config};
@@ -56,14 +58,19 @@ impl World {
         hidden_from: Option<usize>,
     ) -> usize {
         let n = self.hosts.len() + self.outsiders.len();
-        let mut agent =
-            Agent::new(config, restored, self.choice(Subject::Start, n, 0).draw(), Instant::START);
         let tls =
             TlsStatus { verify_server_hostname: self.secure.is_some(), ..TlsStatus::default() };
-        agent.handle(
-            Instant::START,
-            Input::Security(Box::new(Security { tls, ..Security::default() })),
-        );
+        let start = Start {
+            seed: self.choice(Subject::Start, n, 0).draw(),
+            now: Instant::START,
+            max_format: Format::NEWEST,
+            entropy: None,
+            is_log_incomplete: false,
+            has_join_addresses: false,
+            security: Some(Security { tls, ..Security::default() }),
+            cache: None,
+        };
+        let agent = Agent::start(config, restored, start).agent;
         self.note(Place::World, "outsider", n as u64, || {
             format!("{} starts at {}", host.name, host.ip())
         });

@@ -2,6 +2,7 @@
 
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use tokio::task::JoinHandle;
+use tribune_core::shell::ShellInput;
 
 use super::protocol::echo;
 use super::*;
@@ -160,7 +161,7 @@ async fn the_end_of_the_input_cancels_a_stream_only_if_the_client_has_gone() {
             panic!("the agent has got no request");
         };
         sleep(Duration::from_millis(50)).await;
-        assert!(matches!(queue.try_recv(), Ok(ToAgent::StopRetrying(_))));
+        assert!(matches!(queue.try_recv(), Ok(ToAgent::Shell(ShellInput::StopRetrying(_)))));
         if has_gone {
             drop(client);
             sleep(Duration::from_millis(60)).await;

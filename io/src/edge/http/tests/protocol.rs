@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use tribune_core::shell::ShellInput;
+
 use super::*;
 
 /// Returns an agent that answers each write of a key with its value. Its keys below `long/` are a long list.
@@ -302,7 +304,7 @@ async fn a_half_closed_client_gets_the_whole_response_of_its_one_attempt() {
         let (mut client, mut queue, reply) = begin_write(more).await;
         client.shutdown().await.unwrap();
         sleep(Duration::from_millis(millis)).await;
-        assert!(matches!(queue.try_recv(), Ok(ToAgent::StopRetrying(_))));
+        assert!(matches!(queue.try_recv(), Ok(ToAgent::Shell(ShellInput::StopRetrying(_)))));
         reply.send(Ok(Response::text(200, "true").into())).unwrap();
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.unwrap();

@@ -8,8 +8,9 @@ use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::join::{Action, Joiner};
+use tribune_core::request::Exchange;
 use tribune_core::rpc::IncomingId;
-use tribune_core::{Agent, Config, Encryption, RequestId};
+use tribune_core::{Agent, Config, Encryption, Input, RequestId, Tracking};
 use tribune_raft::{self as raft, Payload};
 use tribune_state::Snapshot;
 use tribune_state::entry::Envelope;
@@ -51,7 +52,8 @@ pub(super) struct Process {
     pub(super) timer: SimTime,
     /// While it is frozen: what has arrived.
     pub(super) backlog: Option<Vec<Delivery>>,
-    pub(super) requests: BTreeMap<RequestId, Requester>,
+    /// The requests without a reply. Those over HTTP have an exchange.
+    pub(super) requests: BTreeMap<RequestId, (Requester, Option<Exchange<'static>>)>,
 }
 
 /// Who waits for the reply to a request.
@@ -61,7 +63,7 @@ pub(super) enum Requester {
     /// A client that writes the key with this number.
     Writer(u64),
     /// Another agent.
-    Forwarder(IncomingId),
+    Forwarder(IncomingId, Option<Tracking>),
     Operator,
 }
 
@@ -150,7 +152,7 @@ impl Machine {
             settle_max: Duration::from_millis(500),
             tombstone_ttl: Duration::from_secs(900),
             kv_replication: None,
-            started: WallTime(1_700_000_000_000) + now.since(SimTime(0)),
+            started: wall(now),
         }
     }
 }
@@ -160,6 +162,19 @@ impl Process {
     pub(super) fn clock(&self, now: SimTime) -> Instant {
         Instant::START + now.since(self.started)
     }
+
+    /// The input for the agent. The cancellation of a forwarded request becomes that of its own request.
+    pub(super) fn cancellation(&mut self, input: Input) -> Input {
+        let Input::CallCancelled(call) = input else { return input };
+        let is_it = |it: &Requester| matches!(it, Requester::Forwarder(id, _) if *id == call);
+        let request = self.requests.extract_if(.., |_, it| is_it(&it.0)).next();
+        request.map_or(input, |it| Input::Cancel(it.0))
+    }
+}
+
+/// What all wall clocks show.
+pub(super) fn wall(now: SimTime) -> WallTime {
+    WallTime(1_700_000_000_000) + now.since(SimTime(0))
 }
 
 pub(super) fn ip(n: usize) -> IpAddr {

@@ -9,12 +9,14 @@
 //! | --- | --- |
 //! | `machine` | a machine, its configuration and its disk |
 //! | `network` | the shell of all agents, and the traffic between them |
+//! | `requests` | the requests of clients, of the operator and of other agents |
 //! | `operator` | faults, writes, and the steps of the manual |
 //! | `scenarios` | each accident, with its invariants |
 
 mod machine;
 mod network;
 mod operator;
+mod requests;
 mod scenarios;
 
 use std::ops::Range;

@@ -1,26 +1,24 @@
-//! The shell of all agents, and the traffic between them. Disks are instant, and a connection loses nothing.
+//! The shell of all agents, and the traffic between them. A connection loses nothing.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tribune_api::error::Error;
-use tribune_api::http::{Method, OwnedRequest, Response};
-use tribune_api::query::QuerySource;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::join::{Action, Joiner, RetryPolicy, Settings, Source};
 use tribune_core::rpc::{self, Channel, IncomingId, Kinship, Peer, Role, RpcError};
 use tribune_core::security::{Security, TlsStatus};
-use tribune_core::{
-    Agent, Answer, Arrival, Attempt, Call, Event, Input, Output, PoolKind, Reply, RequestId, Step,
-    Uncached, recovery,
-};
+use tribune_core::shell::{Job, ShellInput, Start};
+use tribune_core::{Agent, Call, Event, Input, Output, PoolKind, recovery};
 use tribune_raft as raft;
-use tribune_state::Store;
+use tribune_state::{Format, Store};
 
-use super::machine::{DATACENTER, Machine, Process, Requester, gossip_address, ip, number_of};
+use super::machine::{
+    DATACENTER, Machine, Process, Requester, gossip_address, ip, number_of, wall,
+};
 use crate::time::SimTime;
 use crate::world::heap::Heap;
 
@@ -38,16 +36,18 @@ pub(super) struct Network {
     pub(super) operator_result: Option<bool>,
     pub(super) lines: Option<Vec<String>>,
     heap: Heap<(usize, Delivery)>,
-    rng: Rng,
+    pub(super) rng: Rng,
     raft: raft::Config,
     /// Whether TLS proves roles.
     is_secure: bool,
     /// How long Raft's messages take, except for the pieces of snapshots, which have a connection of their own.
     control_latency: Duration,
+    /// How long a flush takes at most.
+    flush_max: Duration,
     /// The calls without a response: the machines of the caller and of the recipient.
     calls: BTreeMap<IncomingId, (usize, usize)>,
     /// The last number of a process or a request.
-    serial: u64,
+    pub(super) serial: u64,
 }
 
 /// What reaches a machine.
@@ -57,6 +57,10 @@ pub(super) enum Delivery {
     Input(Box<Input>),
     /// An input for the process with this number.
     For(u64, Box<Input>),
+    /// The flush of the process with this number ends.
+    Flushed(u64),
+    /// A forwarded request, and how long its sender waits.
+    Forward(IncomingId, Duration, Box<rpc::Forward>),
 }
 
 impl Network {
@@ -74,6 +78,7 @@ impl Network {
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),
             control_latency: if rng.chance(1, 3) { LATENCY * 5 } else { LATENCY },
+            flush_max: if rng.chance(1, 3) { LATENCY * 40 } else { LATENCY * 2 },
             rng,
             raft,
             calls: BTreeMap::new(),
@@ -93,18 +98,26 @@ impl Network {
         if machine.process.is_some() {
             return;
         }
+        // A copy of a disk lacks what its original had not flushed.
+        machine.disk.crash(0);
+        machine.disk.open();
         let mut restored = machine.disk.restored(self.now);
         restored.recover = machine.disk.peers.as_ref().map(|it| {
             recovery::configuration(it, &restored.raft, machine.id).expect("peers.json is valid")
         });
         let config = machine.config(n, &self.raft, self.now);
-        let mut agent = Box::new(Agent::new(config, restored, self.rng.draw(), Instant::START));
         let tls = TlsStatus { verify_server_hostname: self.is_secure, ..TlsStatus::default() };
-        agent.handle(
-            Instant::START,
-            Input::Security(Box::new(Security { tls, ..Security::default() })),
-        );
-        agent.await_join_addresses();
+        let start = Start {
+            seed: self.rng.draw(),
+            now: Instant::START,
+            max_format: Format::NEWEST,
+            entropy: Some(Uuid(self.rng.draw().into())),
+            is_log_incomplete: machine.disk.is_incomplete,
+            has_join_addresses: true,
+            security: Some(Security { tls, ..Security::default() }),
+            cache: None,
+        };
+        let agent = Box::new(Agent::start(config, restored, start).agent);
         let retry = RetryPolicy { interval: Duration::from_secs(5), intervals_max: 0 };
         let settings = Settings {
             is_client: !machine.is_server(),
@@ -131,10 +144,21 @@ impl Network {
     pub(super) fn crash(&mut self, n: usize) {
         if self.machines[n].process.take().is_some() {
             self.note(n, || "ends".to_owned());
+            let disk = &mut self.machines[n].disk;
+            disk.crash(self.rng.below(disk.pending() as u64 + 1) as usize);
             let broken = self.calls.iter().filter(|it| it.1.1 == n).map(|it| *it.0);
             for id in broken.collect::<Vec<_>>() {
                 self.respond(id, Err(RpcError::ConnectionLost));
             }
+        }
+    }
+
+    /// Crashes a machine in the middle of a write, so that its log needs a repair.
+    pub(super) fn tear(&mut self, n: usize) {
+        self.crash(n);
+        if self.machines[n].is_server() {
+            self.note(n, || "has a torn write".to_owned());
+            self.machines[n].disk.damage(false);
         }
     }
 
@@ -180,27 +204,6 @@ impl Network {
         self.now = end;
     }
 
-    /// Lets a client of this machine write a key.
-    pub(super) fn write(&mut self, n: usize, key: u64) {
-        let request = OwnedRequest {
-            method: Method::Put,
-            path: format!("/v1/kv/{}", key_name(key)),
-            query: String::new(),
-            token: None,
-            body: value(key).into(),
-            query_source: QuerySource::default(),
-            remote: None,
-        };
-        self.serve(n, Requester::Writer(key), &request, None);
-        self.step(n, None);
-    }
-
-    pub(super) fn operate(&mut self, n: usize, call: Call) {
-        self.operator_result = None;
-        self.submit(n, Requester::Operator, call, None);
-        self.step(n, None);
-    }
-
     /// Asks the leader to hand over. It may refuse.
     pub(super) fn transfer(&mut self, leader: usize, to: usize) {
         let to = self.machines[to].id.into();
@@ -222,29 +225,42 @@ impl Network {
             }
             Delivery::Input(input) => self.step(n, Some(*input)),
             Delivery::For(number, input) if number == process.number => self.step(n, Some(*input)),
-            Delivery::Timer(_) | Delivery::For(..) => {}
+            Delivery::Flushed(number) if number == process.number => {
+                let seq = self.machines[n].disk.end_flush().expect("a batch was written");
+                self.flush(n);
+                self.step(n, Some(Input::Persisted(seq)));
+            }
+            Delivery::Forward(id, wait, forward) => {
+                self.step(n, None);
+                self.on_forward(n, id, wait, *forward);
+                self.step(n, None);
+            }
+            Delivery::Timer(_) | Delivery::For(..) | Delivery::Flushed(_) => {}
         }
     }
 
     /// Runs one round of the shell's loop.
-    fn step(&mut self, n: usize, input: Option<Input>) {
+    pub(super) fn step(&mut self, n: usize, input: Option<Input>) {
         let Some(process) = &mut self.machines[n].process else { return };
         let now = process.clock(self.now);
+        process.agent.handle_shell(now, ShellInput::WallClock(wall(self.now)));
         if process.agent.poll_timeout() <= now {
             process.agent.handle_timeout(now);
         }
-        match input {
-            Some(Input::Call { id, call: rpc::Call::Forward(forward), .. }) => {
-                self.on_forward(n, id, &forward);
-            }
-            Some(input) => process.agent.handle(now, input),
-            None => {}
+        if let Some(input) = input {
+            let input = process.cancellation(input);
+            process.agent.handle(now, input);
         }
         while let Some(process) = &mut self.machines[n].process {
             if let Some(output) = process.agent.poll_output() {
                 self.execute(n, output);
-            } else if let Some(job) = process.agent.poll_hash_job() {
-                process.agent.on_hashed(now, job.run());
+            } else if let Some(job) = process.agent.poll_job() {
+                match job {
+                    Job::Hash(job) => {
+                        process.agent.handle_shell(now, ShellInput::Hashed(job.run()))
+                    }
+                    Job::SaveCache(_) => unreachable!("no agent saves its cache"),
+                }
             } else if let Some(action) = process.joiner.poll(now) {
                 self.join(n, action);
             } else {
@@ -269,76 +285,11 @@ impl Network {
                 source.call(PoolKind::Lan, told.iter().map(|it| gossip_address(*it)).collect())
             }
         };
-        self.submit(n, Requester::Joiner(action), call, None);
+        self.submit(n, Requester::Joiner(action), call);
     }
 
-    fn submit(&mut self, n: usize, requester: Requester, call: Call, wait_max: Option<Duration>) {
-        let Some(process) = &mut self.machines[n].process else { return };
-        self.serial += 1;
-        let (id, now) = (RequestId(self.serial), process.clock(self.now));
-        process.requests.insert(id, requester);
-        process.agent.handle(now, Input::Request { id, call, wait_max });
-    }
-
-    fn on_forward(&mut self, n: usize, id: IncomingId, forward: &rpc::Forward) {
-        let Some(agent) = self.machines[n].agent() else { return };
-        match (forward.check(&agent.view()), &forward.request) {
-            (Ok(()), rpc::Request::Http(request)) => {
-                self.serve(n, Requester::Forwarder(id), request, Some(&forward.recipient));
-            }
-            (result, _) => self.respond(id, Err(result.err().unwrap_or(RpcError::Unsupported))),
-        }
-    }
-
-    fn serve(
-        &mut self,
-        n: usize,
-        requester: Requester,
-        request: &OwnedRequest,
-        from: Option<&rpc::Recipient>,
-    ) {
-        let Some(process) = &self.machines[n].process else { return };
-        let (view, now) = (process.agent.view(), process.clock(self.now));
-        let arrival = Arrival { from, view: &view, now, answers: &Uncached };
-        match arrival.step(&request.as_request(), &mut Attempt::default(), &mut Uuid::default) {
-            Step::Submit(call) => {
-                self.submit(n, requester, call, from.map(|_| Duration::from_secs(7)));
-            }
-            Step::Done(answer) => self.on_reply(n, requester, Ok(answer.into())),
-            step @ (Step::Download(_) | Step::Login(_) | Step::Join { .. }) => {
-                unreachable!("{step:?}")
-            }
-        }
-    }
-
-    fn on_reply(&mut self, n: usize, requester: Requester, result: Result<Reply, Error>) {
-        let Some(process) = &mut self.machines[n].process else { return };
-        let now = process.clock(self.now);
-        let response = |reply| Response::from(Answer::from(reply));
-        match requester {
-            Requester::Joiner(Action::Check) => {
-                process.joiner.on_checked(now, matches!(result, Ok(Reply::NeedsRejoin(true))));
-            }
-            Requester::Joiner(Action::Join(source)) => {
-                _ = process.joiner.on_joined(now, source, result.is_ok());
-            }
-            Requester::Forwarder(id) => {
-                self.respond(id, rpc::Reply::to_forward(result.map(response)));
-            }
-            Requester::Operator => {
-                self.operator_result = Some(result.is_ok_and(|it| response(it).status == 200));
-            }
-            Requester::Writer(key) => {
-                if result.is_ok_and(|it| response(it).status == 200) {
-                    self.acknowledged.insert(key, n);
-                    self.acknowledged_count += 1;
-                }
-            }
-        }
-    }
-
-    #[allow(clippy::wildcard_enum_match_arm)] // The other outputs concern only this machine.
     fn execute(&mut self, n: usize, output: Output) {
+        let connection = self.machines[n].process.as_ref().map_or(0, |it| it.number);
         let (id, peer) = (ServerId::from(self.machines[n].id), self.peer(n));
         match output {
             Output::Packet { pool, to, bytes: packet } => {
@@ -350,23 +301,17 @@ impl Network {
                     self.send(n, to, Input::Message { from: id, peer, message });
                 }
             }
-            Output::Call { to, id, call, .. } => {
-                let connection = self.machines[n].process.as_ref().map_or(0, |it| it.number);
-                self.call(
-                    n,
-                    to.parse().expect("an address"),
-                    IncomingId { connection, call: id },
-                    call,
-                );
+            Output::Call { to, id, wait, call } => {
+                self.call(n, &to, IncomingId { connection, call: id }, wait, call);
             }
-            Output::Respond { to, result } => self.respond(to, result),
-            Output::Reply { id, result } => {
-                if let Some(requester) =
-                    self.machines[n].process.as_mut().and_then(|it| it.requests.remove(&id))
-                {
-                    self.on_reply(n, requester, result);
+            Output::CancelCall { to, id, .. } => {
+                let id = IncomingId { connection, call: id };
+                if self.calls.remove(&id).is_some() {
+                    self.send(n, to.parse().expect("an address"), Input::CallCancelled(id));
                 }
             }
+            Output::Respond { to, result } => self.respond(to, result),
+            Output::Reply { id, result } => self.on_reply(n, id, result),
             Output::Event(event) => self.on_event(n, &event),
             Output::Stop => {
                 let refusal = self.machines[n].agent().and_then(Agent::refusal).map(str::to_owned);
@@ -374,19 +319,39 @@ impl Network {
                 self.machines[n].refusal = refusal;
                 self.crash(n);
             }
-            output => self.use_disk(n, output),
+            Output::Persist(batch) => {
+                self.machines[n].disk.submit(batch);
+                self.flush(n);
+            }
+            Output::ForgetLog { through } => self.machines[n].disk.forget(through),
+            Output::Recovered => self.machines[n].disk.peers = None,
+            Output::Save { .. }
+            | Output::SaveSnapshot { .. }
+            | Output::ReadSnapshot { .. }
+            | Output::WriteSnapshot { .. }
+            | Output::InstallSnapshot(_) => self.use_files(n, output),
+            Output::Probe { .. }
+            | Output::Keyring { .. }
+            | Output::Render(_)
+            | Output::RunCheck { .. }
+            | Output::StopCheck { .. }
+            | Output::Engine(_) => unreachable!("no accident leads to {output:?}"),
         }
     }
 
-    #[allow(clippy::wildcard_enum_match_arm)] // No plan has checks, keys or probes.
-    fn use_disk(&mut self, n: usize, output: Output) {
+    /// Begins to flush the log, unless a flush is in progress or there is nothing to flush.
+    fn flush(&mut self, n: usize) {
+        let Machine { disk, process: Some(process), .. } = &mut self.machines[n] else { return };
+        if disk.begin_flush() {
+            let at = self.now + self.rng.up_to(self.flush_max);
+            self.heap.push(at, (n, Delivery::Flushed(process.number)));
+        }
+    }
+
+    #[allow(clippy::wildcard_enum_match_arm)] // `execute` names these outputs.
+    fn use_files(&mut self, n: usize, output: Output) {
         let Machine { disk, process: Some(process), .. } = &mut self.machines[n] else { return };
         let input = match output {
-            Output::Persist(batch) => {
-                disk.submit(batch);
-                disk.begin_flush();
-                Input::Persisted(disk.end_flush().expect("a batch was written"))
-            }
             Output::Save { seq, writes } => {
                 disk.save_files(self.now, writes);
                 Input::Saved(seq)
@@ -409,9 +374,7 @@ impl Network {
                 let store = Store::restore([disk.install(meta)]).expect("the snapshot is whole");
                 Input::SnapshotInstalled { last, store: Box::new(store) }
             }
-            Output::ForgetLog { through } => return disk.forget(through),
-            Output::Recovered => return disk.peers = None,
-            _ => return,
+            _ => unreachable!("{output:?} uses no file"),
         };
         // The agent gets the result after all outputs of this step, as in production.
         self.heap.push(self.now, (n, Delivery::For(process.number, Box::new(input))));
@@ -422,6 +385,9 @@ impl Network {
             self.halts +=
                 u64::from(self.machines[n].is_halted() && finding.kind.starts_with("server_"));
             self.machines[n].findings.insert(finding.kind.clone());
+        }
+        if *event == Event::LogRepaired {
+            self.machines[n].disk.on_repaired();
         }
         if !matches!(event, Event::SnapshotSaved { .. } | Event::Agent(_)) {
             self.note(n, || format!("{event:?}"));
@@ -478,37 +444,40 @@ impl Network {
         }
     }
 
-    fn call(&mut self, from: usize, address: SocketAddr, id: IncomingId, call: rpc::Call) {
-        let Some(to) = number_of(address).filter(|it| self.is_linked(from, *it)) else { return };
+    fn call(
+        &mut self,
+        from: usize,
+        address: &Arc<str>,
+        id: IncomingId,
+        wait: Duration,
+        call: rpc::Call,
+    ) {
+        let socket = address.parse().expect("an address");
+        let Some(to) = number_of(socket).filter(|it| self.is_linked(from, *it)) else { return };
         self.calls.insert(id, (from, to));
         if let Some(clusters) = self.machines[to].agent().map(|it| it.clusters().to_vec())
             && let Some(caller) = &mut self.machines[from].process
         {
-            caller.agent.on_handshake(&address.to_string(), &clusters);
+            let handshake = ShellInput::Handshake { address: Arc::clone(address), clusters };
+            caller.agent.handle_shell(caller.clock(self.now), handshake);
         }
         let is_related = self.kinship(from, to).is_some_and(|it| call.kinship() <= it);
-        if is_related && address.port() != 0 && self.peer(to).is_in(&call.route().recipients) {
-            self.send(from, address, Input::Call { id, peer: self.peer(from), call });
-        } else {
+        if !is_related || socket.port() == 0 || !self.peer(to).is_in(&call.route().recipients) {
             self.respond(id, Err(RpcError::Unsent));
+        } else if let rpc::Call::Forward(forward) = call {
+            self.heap
+                .push(self.now + LATENCY, (to, Delivery::Forward(id, wait, Box::new(forward))));
+        } else {
+            self.send(from, socket, Input::Call { id, peer: self.peer(from), call });
         }
     }
 
-    fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
+    pub(super) fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
         if let Some((caller, _)) = self.calls.remove(&id).filter(|it| self.is_linked(it.0, it.1)) {
             let input = Box::new(Input::Response { id: id.call, result });
             self.heap.push(self.now + LATENCY, (caller, Delivery::For(id.connection, input)));
         }
     }
-}
-
-pub(super) fn key_name(key: u64) -> String {
-    format!("k/{key}")
-}
-
-/// The value of a key. No other one contains it.
-pub(super) fn value(key: u64) -> String {
-    format!("<value {key}>")
 }
 
 const LATENCY: Duration = Duration::from_millis(1);

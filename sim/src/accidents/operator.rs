@@ -7,7 +7,8 @@ use tribune_raft as raft;
 use tribune_state::Snapshot;
 
 use super::machine::{Machine, server_address};
-use super::network::{Network, key_name};
+use super::network::Network;
+use super::requests::key_name;
 use crate::oracle::Violation;
 
 /// The result of a step that checks an invariant.
@@ -26,6 +27,8 @@ pub(super) struct Datacenter {
     pub(super) affected: Vec<usize>,
     /// Whether this run has crashes and partitions beside its accidents.
     is_rough: bool,
+    /// Whether the last accident has ended.
+    pub(super) is_settled: bool,
     last_key: u64,
 }
 
@@ -41,6 +44,7 @@ impl Datacenter {
         let mut this = Self {
             network: Network::new(seed, raft, keep),
             is_rough: rng.chance(2, 3),
+            is_settled: true,
             rng,
             servers: Vec::new(),
             clients: Vec::new(),
@@ -129,13 +133,22 @@ impl Datacenter {
         for _ in 0..if self.is_rough { self.rng.below(4) } else { 0 } {
             let n = self.pick(machines);
             if self.machine(n).is_awake() {
-                self.silence(n);
+                if self.is_whole() && self.rng.chance(1, 4) {
+                    self.network.tear(n);
+                } else {
+                    self.silence(n);
+                }
                 self.pass_up_to(4)?;
                 self.network.revive(n);
                 self.pass_up_to(2)?;
             }
         }
         Ok(())
+    }
+
+    /// Whether no accident is in progress. Until a log is repaired, an election may need all servers.
+    fn is_whole(&self) -> bool {
+        self.is_settled && self.servers.iter().all(|it| !self.machine(*it).disk.is_incomplete)
     }
 
     pub(super) fn in_service(&self) -> Vec<usize> {
@@ -227,10 +240,12 @@ impl Datacenter {
         }
     }
 
-    /// Stops the writes, and waits until those in progress have ended.
+    /// Stops the writes. The clients of those that are still in progress after this time give up.
     pub(super) fn end_writes(&mut self, seconds: u32) -> Checked {
         self.writers.clear();
-        self.pass(seconds)
+        self.pass(seconds)?;
+        self.network.give_up_writes();
+        Ok(())
     }
 
     /// Ends all faults of the machines in service, and checks that they are one cluster with all writes.
@@ -294,7 +309,7 @@ impl Datacenter {
             let is_equal = |it: &Agent| {
                 it.version().applied == leader.raft().last().index && it.store() == leader.store()
             };
-            if !machine.agent().is_some_and(is_equal) {
+            if !machine.agent().is_some_and(is_equal) || machine.disk.is_incomplete {
                 return Some(format!("{} lacks the state of the leader", machine.name));
             }
         }

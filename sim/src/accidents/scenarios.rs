@@ -8,8 +8,8 @@ use tribune_state::restore::{Command, Part};
 
 use super::Accident;
 use super::machine::{ip, server_address};
-use super::network::value;
 use super::operator::{Checked, Datacenter};
+use super::requests::value;
 use crate::world::disk::Disk;
 
 impl Datacenter {
@@ -20,6 +20,7 @@ impl Datacenter {
         if let Some(lines) = &mut self.network.lines {
             lines.push(format!("{} {accident:?}", self.network.now));
         }
+        self.is_settled = false;
         match accident {
             Accident::MoveServer => self.move_server(),
             Accident::MoveClient => self.move_client(),
@@ -30,6 +31,7 @@ impl Datacenter {
             Accident::Restore => self.restore(),
             Accident::Corrupt => self.corrupt(),
         }?;
+        self.is_settled = true;
         self.settle()
     }
 

@@ -13,6 +13,8 @@
 mod access;
 pub mod dns;
 mod exchange;
+#[doc(hidden)]
+pub mod forwarded;
 mod local_read;
 
 use tribune_acl::Caller;

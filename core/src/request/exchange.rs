@@ -17,10 +17,12 @@ use tribune_api::error::{Error, Outcome};
 use tribune_api::held::{self, Fetch};
 use tribune_api::http::{Content, OwnedRequest, Request, Response};
 use tribune_api::memory::{CONNECTION_LEN, Rank};
+use tribune_api::plan::Context;
 use tribune_api::query::RemoteQuery;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_base::{bug, cbor};
+use tribune_state::catalog::Name;
 
 use self::cached::Cached;
 use super::{Arrival, Attempt, Step};
@@ -212,6 +214,15 @@ impl<'a> Exchange<'a> {
     /// Whether the last evaluation has answered the request.
     pub fn is_from_view(&self) -> bool {
         self.source == Source::View
+    }
+
+    /// The service that the request has looked up, if the answer has no instance.
+    #[doc(hidden)]
+    pub fn missed_service(&self, answer: &Answer, context: &Context) -> Option<Name> {
+        if !answer.response.body.starts_with(b"[]") {
+            return None;
+        }
+        self.request()?.looked_up_service(context)
     }
 
     /// For a [bootstrap](Kind::Bootstrap): the shell has read this index from the reset file.

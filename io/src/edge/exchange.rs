@@ -5,11 +5,11 @@ use std::pin::Pin;
 use tokio::runtime::Handle;
 use tribune_api::agent::Counter;
 use tribune_api::endpoint::{Kind, Route};
-use tribune_api::error::{Error, Outcome};
+use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Request, Response};
 use tribune_base::id::Index;
-use tribune_base::time::Duration;
 use tribune_core::Answer;
+use tribune_core::request::forwarded::pause_after;
 use tribune_core::request::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester};
 
 use super::api::Api;
@@ -85,19 +85,15 @@ pub(super) async fn run(
                 {
                     agent.meter().count(Counter::RpcQuery, 1);
                 }
-                if result.as_ref().is_ok_and(|it| it.response.body.starts_with(b"[]")) {
-                    on_empty_list(agent, exchange);
+                let view = agent.view();
+                if let Ok(answer) = &result
+                    && let Some(service) = exchange.missed_service(answer, &view.context)
+                {
+                    agent.on_missed(&view, service);
                 }
                 return result;
             }
         }
-    }
-}
-
-fn on_empty_list(agent: &AgentHandle, exchange: &Exchange<'_>) {
-    let view = agent.view();
-    if let Some(service) = exchange.request().and_then(|it| it.looked_up_service(&view.context)) {
-        agent.on_missed(&view, service);
     }
 }
 
@@ -125,8 +121,7 @@ pub(crate) async fn answer(
     run(agent, &mut begin(agent, incoming, request.route(), Requester::Internal), api).await
 }
 
-/// Sends a request about a list that a server holds. The limits of this agent have counted the list once. A server that
-/// passes pieces on counts each of them, and its limits must slow the list down instead of breaking it.
+/// Sends a request about a list that a server holds. The limits of this agent have counted the list once.
 pub(super) fn ask_holder(
     agent: AgentHandle,
     request: OwnedRequest,
@@ -136,11 +131,9 @@ pub(super) fn ask_holder(
         loop {
             let answer = answer(&agent, &request.as_request(), None).await;
             let response = answer.unwrap_or_else(Answer::from).response;
-            if response.outcome() != Outcome::Declined || attempts == ATTEMPTS_MAX {
-                return response;
-            }
+            let Some(pause) = pause_after(&response, attempts) else { return response };
             attempts += 1;
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(pause).await;
         }
     })
 }
@@ -151,6 +144,3 @@ pub(super) fn release_list(agent: &AgentHandle, release: OwnedRequest) {
         runtime.spawn(ask_holder(agent.clone(), release));
     }
 }
-
-const ATTEMPTS_MAX: u32 = 60;
-const RETRY: Duration = Duration::from_millis(500);

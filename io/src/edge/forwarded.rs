@@ -9,7 +9,7 @@ use std::task::{Context, Waker};
 
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
-use tribune_api::endpoint::{Cost, Priority, Route};
+use tribune_api::endpoint::Route;
 use tribune_api::error::Error;
 use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
@@ -21,6 +21,7 @@ use tribune_base::id::ServerId;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_core::admission::{Claim, Origin};
+use tribune_core::request::forwarded::{Handling, Thread};
 use tribune_core::request::{IncomingRequest, Requester};
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
@@ -89,20 +90,8 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         let (request, tracking) = forward.request.detach();
-        let (mut route, changes) = (Route::NONE, request.changes());
-        let (mut may_refuse, mut may_be_costly, mut is_short) = (false, false, false);
-        if let Request::Http(it) = &request {
-            route = it.route();
-            may_refuse = !changes && route.priority != Priority::Essential;
-            may_be_costly = route.may_be_costly(&it.as_request());
-            // A request that may be repeated although its method changes something waits for a lock.
-            let may_wait = it.method.changes() || route.may_block(&it.query);
-            let is_short_read = !may_be_costly && !may_wait && !responses.has_backlog();
-            // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
-            // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
-            is_short =
-                route.cost == Cost::Key && it.query.len() < 1_000 && (changes || is_short_read);
-        }
+        let Handling { route, may_refuse, may_be_costly, thread } =
+            Handling::of(&request, || responses.has_backlog());
         let forward = Forward { request, ..forward };
         let sender = Sender { id: from, peer, wait, tracking };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
@@ -125,10 +114,10 @@ impl ForwardedRequests {
         });
         // Most reads need no task. One that has to wait gets its waker when the task first runs.
         let at_once = &mut Context::from_waker(Waker::noop());
-        if is_short && !changes && answer.as_mut().poll(at_once).is_ready() {
+        if thread == Thread::Inline && answer.as_mut().poll(at_once).is_ready() {
             return;
         }
-        let runtime = if is_short { &Handle::current() } else { &self.edge };
+        let runtime = if thread == Thread::Edge { &self.edge } else { &Handle::current() };
         let task = self.tasks.spawn_on(answer, runtime);
         *self.counts.entry(from).or_default() += 1;
         self.running.insert(id, (from, task));

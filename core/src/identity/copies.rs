@@ -188,7 +188,7 @@ impl Copies {
             && (*id, name) == (config.id, &config.name)
         {
             let reason = format!(
-                "another server has replaced it under the name {name:?}. {REPLACED_REMEDY}"
+                "the cluster has a server {name:?} with another node id. {REPLACED_REMEDY}"
             );
             self.stop(cx, &reason);
         }
@@ -367,8 +367,8 @@ fn call(cx: &mut Cx, address: SocketAddr, meeting: Meeting, errand: Errand) {
 const REMEDY: &str = "The refused machine is a clone, or the node has moved away from it. To add it as a new node, give \
     it its own node_name and a new data_dir, and no copy of node_id. To move a node, stop it at the old place first.";
 
-const REPLACED_REMEDY: &str =
-    "To add this machine as a new server, give it its own node_name and a new data_dir.";
+const REPLACED_REMEDY: &str = "If only the file node-id was lost, write the id from `tribune operator raft list-peers` \
+    there. If another server has replaced it, give this machine its own node_name and a new data_dir.";
 
 /// The pause between two questions to a process that is stopping.
 const STOP_PAUSE: Duration = Duration::from_millis(250);

@@ -101,7 +101,7 @@ impl Moves {
                 (server.name(), cx.directory.member_address(*id).unwrap_or_default());
             let problem = format!(
                 "{name} runs at {address} with a disk from before its move to {current}. It may lack acknowledged \
-                 writes, so its vote does not count."
+                 writes, so its vote does not count. A disk that was full during that move looks the same."
             );
             let advice = "Start the server with its current disk. If that is lost, a leader takes the old one back \
                           as a new server. Without a leader, start the other servers.";

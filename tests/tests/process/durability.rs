@@ -118,6 +118,22 @@ fn an_agent_refuses_a_damaged_log_instead_of_truncating_it() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
+fn a_server_that_has_lost_its_log_advises_an_empty_directory() {
+    let often = r#"-hcl=raft_snapshot_threshold = 10 raft_snapshot_interval = "100ms""#;
+    let mut agent = Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", often]);
+    for n in 0..30 {
+        agent.put(&format!("/v1/kv/{n}"), "value");
+    }
+    agent.expect_log("snapshot saved");
+    agent.kill();
+    fs::remove_dir_all(agent.data().join("raft/wal")).unwrap();
+    agent.spawn();
+    assert_eq!(agent.wait(), Some(1));
+    agent.expect_log("If the other servers have a quorum, move the data directory aside");
+}
+
+#[test]
 fn a_second_agent_refuses_a_data_directory_that_is_in_use() {
     let agent = Agent::durable();
     let data = format!("-data-dir={}", agent.data().display());

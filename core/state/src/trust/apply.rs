@@ -32,7 +32,10 @@ pub(super) fn join(
         return refuse(format!("The node id belongs to node {:?}", other.holder.name));
     }
     if !holder.is_server && state.trust.named(&holder.name).any(|it| it.holder.is_server) {
-        return refuse(format!("The name {:?} belongs to a server", holder.name));
+        return refuse(format!(
+            "The name {:?} belongs to a server. A client agent needs another node_name, and an empty data directory",
+            holder.name
+        ));
     }
     // Gossip can be forged, so a failure does not make a name free for each holder of a join token.
     let token = invitation.and_then(|it| state.trust.invitations.get(&it));

@@ -76,8 +76,14 @@ fn a_new_node_cannot_take_the_identity_of_a_server_or_of_a_live_node() {
         ..Registration::default()
     }));
     let cases = [
-        (holder(2, "N1"), "The name \"N1\" belongs to a server"),
-        (holder(1, "n1"), "The name \"n1\" belongs to a server"),
+        (
+            holder(2, "N1"),
+            "The name \"N1\" belongs to a server. A client agent needs another node_name, and an empty data directory",
+        ),
+        (
+            holder(1, "n1"),
+            "The name \"n1\" belongs to a server. A client agent needs another node_name, and an empty data directory",
+        ),
         (holder(1, "c1"), "The node id belongs to node \"n1\""),
         (holder(2, "DB"), "Node \"DB\" is alive, so its name is taken"),
     ];

@@ -134,7 +134,7 @@ fn open_log(
     if covered + 1 < recovered.first.0 {
         return Err(in_dir(&format!(
             "the log begins at entry {}, and the newest snapshot ends at {covered}: the entries \
-             between them are lost. Restore the data directory from a copy",
+             between them are lost. {DAMAGE_REMEDY}",
             recovered.first
         )));
     }
@@ -142,7 +142,7 @@ fn open_log(
     if recovered.hard_state.term < snapshot_term {
         return Err(in_dir(&format!(
             "the newest snapshot has term {snapshot_term}, but the newest term in the log \
-             is {}: the log was removed or is older. Restore the whole data directory from a copy",
+             is {}: the log was removed or is older. {DAMAGE_REMEDY}",
             recovered.hard_state.term
         )));
     }
@@ -234,6 +234,10 @@ pub(super) fn definitions(
     });
     Ok((services.collect::<Result<_, _>>()?, checks.collect::<Result<_, _>>()?))
 }
+
+/// An old copy lacks writes that this server has acknowledged, so it is the last resort.
+const DAMAGE_REMEDY: &str = "If the other servers have a quorum, move the data directory aside, and start this server \
+    with an empty one. Otherwise recover the cluster from another server, or restore a backup";
 
 /// The directory of the Raft log inside the data directory.
 const LOG: &str = "raft/wal";

@@ -134,6 +134,7 @@ fn report() -> Reply {
         voters: vec![([10, 0, 0, 9], 8_300).into()],
         flush: Some(Duration::from_millis(2)),
         findings: vec![Finding { severity: Severity::Warning, kind, subject, problem, advice }],
+        last: None,
     });
     Reply::Response(Box::new(Response { body, ..Response::empty(200) }))
 }

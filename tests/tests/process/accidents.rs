@@ -139,6 +139,45 @@ fn start_recovery(server: &mut Agent, peers: &str) {
     server.spawn();
 }
 
+/// The flag with the recovery token of an agent, which needs no server.
+fn recovery_token(agent: &Agent) -> String {
+    format!("-token-file={}", agent.data().join("recovery.token").display())
+}
+
+/// Runs a command that has to fail, and returns its errors.
+#[track_caller]
+fn failure(agent: &Agent, arguments: &[&str]) -> String {
+    let output = agent.cli(arguments);
+    assert!(!output.status.success(), "{arguments:?} succeeds");
+    [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap()).concat()
+}
+
+/// Gives up the side of a split cluster that a server belongs to. Returns the file with its backup.
+fn abandon(server: &Agent) -> String {
+    eventually("the finding has the remedy", || {
+        finding(server, "split_cluster").contains("raft abandon")
+    });
+    let backup = server.dir().join("abandoned.snap").display().to_string();
+    server.run(&["operator", "raft", "abandon", &backup]);
+    backup
+}
+
+/// Starts servers again with empty data directories, and waits until the datacenter has no problem.
+fn replace(all: &mut Datacenter, servers: &[usize]) {
+    for &n in servers {
+        if all.servers[n].is_running() {
+            all.servers[n].kill();
+        }
+        all.wipe(n);
+    }
+    for &n in servers {
+        all.servers[n].spawn();
+    }
+    all.wait_until_ready();
+    all.wait_for_voters(3);
+    expect_no_problem(&all.client);
+}
+
 fn restart(agent: &mut Agent) {
     agent.kill();
     agent.spawn();

@@ -24,6 +24,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use minicbor::{Decode, Encode};
+use tribune_base::id::LogId;
 use tribune_base::time::{Duration, WallTime};
 
 use crate::wire::http::Response;
@@ -106,6 +107,10 @@ pub struct Report {
     /// The problems that only this agent can see.
     #[n(6)]
     pub findings: Vec<Finding>,
+    /// The end of the log of a server. Releases up to 0.3.0 do not report it.
+    #[doc(hidden)]
+    #[n(7)]
+    pub last: Option<LogId>,
 }
 
 impl Report {

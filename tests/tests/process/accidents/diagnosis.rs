@@ -6,8 +6,8 @@ use tribune_tests::agent::{Agent, eventually};
 
 use super::keys::rotate_cluster_key;
 use super::{
-    FAILED, copy_directory, expect_no_problem, finding, has_key, recover_from, start,
-    start_secondary, status,
+    FAILED, copy_directory, expect_no_problem, finding, has_key, recover_from, recovery_token,
+    start, start_secondary, status, write_keys,
 };
 
 fn has_finding(agent: &Agent, kind: &str) -> bool {
@@ -122,4 +122,84 @@ fn a_lost_datacenter_is_reported_before_gossip_fails_it_and_can_be_removed() {
 
     server.run(&["force-leave", "-wan", "-prune", "r1.dc2"]);
     eventually("the finding has ended", || !has_finding(server, "datacenter_down"));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn servers_that_have_left_do_not_hide_a_lost_quorum() {
+    let mut all = start();
+    // Its log has all three as voters.
+    all.servers[0].kill();
+    let address = format!("-address={}", all.servers[0].server);
+    eventually("n1 is removed", || {
+        all.client.cli(&["operator", "raft", "remove-peer", &address]).status.success()
+    });
+    write_keys(&all.client, "later");
+    all.servers[2].kill();
+    all.servers[0].spawn();
+    for agent in [&all.servers[0], &all.client] {
+        eventually("the finding names the missing server and the newest log", || {
+            let found = finding(agent, "no_quorum");
+            found.contains("Missing: n3") && found.contains("newest log: n2.")
+        });
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_removed_server_says_so() {
+    let all = start();
+    let server = &all.servers[all.follower()];
+    all.client.run(&["operator", "raft", "remove-peer", &format!("-address={}", server.server)]);
+    eventually("the finding has the cause", || {
+        finding(server, "no_leader").contains("have removed it")
+    });
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn an_emptied_server_names_its_outdated_cluster_key_file() {
+    let mut all = start();
+    let file = all.client.dir().join("key");
+    let first = fs::read(&file).unwrap();
+    rotate_cluster_key(&all);
+    let current = fs::read(&file).unwrap();
+    let server = all.follower();
+    for key in [&first, &current] {
+        all.servers[server].kill();
+        all.wipe(server);
+        fs::write(&file, key).unwrap();
+        all.servers[server].spawn();
+        if *key == first {
+            let token = all.servers[server].data().join("recovery.token");
+            eventually("the server has started", || token.exists());
+            let diagnose = ["operator", "diagnose", &recovery_token(&all.servers[server])];
+            eventually("the diagnosis names the file", || {
+                let text = String::from_utf8(all.servers[server].cli(&diagnose).stdout).unwrap();
+                text.contains("cluster_key_file") && !text.contains("peers.json")
+            });
+        }
+    }
+    all.wait_until_ready();
+    all.wait_for_voters(3);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_server_without_its_node_id_names_the_remedy() {
+    let mut all = start();
+    let server = all.follower();
+    let server = &mut all.servers[server];
+    let file = server.data().join("node-id");
+    let id = fs::read(&file).unwrap();
+    server.kill();
+    fs::remove_file(&file).unwrap();
+    server.spawn();
+    assert_eq!(server.wait(), Some(1));
+    server.expect_log("If only the file node-id was lost");
+
+    fs::write(&file, id).unwrap();
+    server.spawn();
+    all.wait_until_ready();
+    all.wait_for_voters(3);
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use tribune_base::duration;
+use tribune_base::id::LogId;
 use tribune_base::time::{Duration, WallTime};
 
 use super::Severity::{Critical, Notice, Warning};
@@ -127,26 +128,25 @@ impl Servers<'_> {
         };
         let voters = &report.voters;
         if voters.is_empty() {
-            if report.findings.iter().any(Finding::is_halt) {
+            // A server may withhold its findings, but only a halted one has a log and no voters.
+            let has_log = report.last.is_some_and(|it| it != LogId::default());
+            if has_log || report.findings.iter().any(Finding::is_halt) {
                 return vec![self.no_servers()];
             }
-            let with_log = best(usize::MAX).filter(|it| !it.has_leader && !it.voters.is_empty());
-            let lost = with_log.and_then(|it| self.count(&it.voters).no_quorum());
+            let lost = self.no_quorum(report).filter(|_| self.reports().all(|it| !it.has_leader));
             return vec![lost.unwrap_or_else(|| self.no_cluster())];
         }
         let count = self.count(voters);
         if report.has_leader {
             return self.reserve(voters, count.left().saturating_sub(count.needed()));
         }
-        let node = &report.node;
-        if self.reports().any(|it| it.has_leader) {
-            let problem = format!("Other servers have a leader, but {node} does not hear from it.");
-            let advice = "Check that the leader can connect to its port for RPC (ports.server).";
-            return vec![Critical.finding("no_leader", node, problem, advice)];
+        if let Some(led) = self.reports().find(|it| it.has_leader) {
+            return vec![self.unheard_leader(&report.node, led)];
         }
-        if let Some(finding) = count.no_quorum() {
+        if let Some(finding) = self.no_quorum(report) {
             return vec![finding];
         }
+        let count = self.newest(report).map_or(count, |it| self.count(&it.voters));
         let problem = format!(
             "There is no leader yet: {} of {} servers can be reached and elect one.",
             count.left(),
@@ -155,6 +155,55 @@ impl Servers<'_> {
         let advice =
             "If this takes more than a few seconds, check the other findings and their logs.";
         vec![Critical.finding("no_leader", "", problem, advice)]
+    }
+
+    /// The reports with a log that can be compared with that in `own`. A recovery has other voters.
+    fn comparable(&self, own: &Report) -> impl Iterator<Item = &Report> {
+        let contact =
+            self.all.iter().find(|it| it.report.as_ref().is_some_and(|it| it.node == own.node));
+        let cluster = contact.and_then(|it| it.server.cluster);
+        let related = self
+            .all
+            .iter()
+            .filter(move |it| cluster.zip(it.server.cluster).is_none_or(|it| it.0 == it.1));
+        related.flat_map(|it| &it.report).filter(|it| !it.voters.is_empty())
+    }
+
+    /// The one of those with the newest log. Servers that were removed do not know the current voters.
+    fn newest(&self, own: &Report) -> Option<&Report> {
+        self.comparable(own).max_by_key(|it| (it.last, it.voters.len()))
+    }
+
+    /// That too few of the newest voters can vote.
+    fn no_quorum(&self, own: &Report) -> Option<Finding> {
+        let newest = self.newest(own)?;
+        let mut finding = self.count(&newest.voters).no_quorum()?;
+        let equal = self.comparable(own).filter(|it| it.last == newest.last);
+        let names: Vec<_> = equal.map(|it| &it.node).collect();
+        if newest.last.is_some() {
+            let advice = format!(
+                "{} Of the servers that answer, these have the newest log: {}.",
+                finding.advice,
+                list(&names)
+            );
+            finding = Critical.finding("no_quorum", "", finding.problem, &advice);
+        }
+        Some(finding)
+    }
+
+    /// Why the server `node` has no leader, although the one with the report `led` has.
+    fn unheard_leader(&self, node: &str, led: &Report) -> Finding {
+        let own = self.all.iter().find(|it| it.server.name == node).map(|it| it.server.address);
+        let has_voted = |own| self.reports().any(|it| it.node == node && it.voters.contains(&own));
+        if own.is_some_and(|it| has_voted(it) && !led.voters.contains(&it)) {
+            let problem =
+                format!("{node} has no leader, because the other servers have removed it.");
+            let advice = "To keep it out, stop it. Otherwise the leader adds it again, a minute after the removal.";
+            return Critical.finding("no_leader", node, problem, advice);
+        }
+        let problem = format!("Other servers have a leader, but {node} does not hear from it.");
+        let advice = "Check that the leader can connect to its port for RPC (ports.server).";
+        Critical.finding("no_leader", node, problem, advice)
     }
 
     /// Sorts the voters at these addresses by whether they can vote.

@@ -39,7 +39,11 @@ impl Journal {
         let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
         let mut voters: Vec<_> = voters.filter_map(|it| it.server.address.parse().ok()).collect();
         match self.outdated_key(now, stats, &voters).filter(|_| !has_leader) {
-            Some(finding) => findings.push(finding),
+            Some(finding) => {
+                // The servers that refuse this one look as if they were down.
+                findings.retain(|it| it.kind != "bootstrap_delayed");
+                findings.push(finding);
+            }
             None => findings.extend(self.refused(now, node)),
         }
         findings.extend(self.packets(node, process));
@@ -59,6 +63,7 @@ impl Journal {
             voters,
             flush: flushes.median().or_else(|| process.total.times(Timer::RaftPersist).median()),
             findings,
+            last: server.map(|it| it.last),
         }
     }
 
@@ -70,6 +75,16 @@ impl Journal {
         let is_foreign = |voter: &&SocketAddr| {
             self.foreign_authorities.get(voter).is_some_and(|at| now.since(*at) <= MEMORY / 10)
         };
+        if has_key && stats.server.is_some() && voters.is_empty() && stats.known_servers == 0 {
+            let other = self.foreign_authorities.keys().find(is_foreign)?;
+            let problem = format!(
+                "{node} cannot join, because the agent at {other} has another cluster key. That happens with a \
+                 cluster_key_file from before `tribune cluster-key rotate`."
+            );
+            let advice = "Put the current key into that file, and start this server with an empty data directory. \
+                          Its present one has no data, but a copy of the wrong key.";
+            return Some(Critical.finding("cluster_key", node, problem, advice));
+        }
         if !has_key || voters.iter().filter(is_foreign).count() * 2 <= voters.len() {
             return None;
         }

@@ -115,7 +115,7 @@ impl Server {
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
             first_last: consensus.raft().last(),
             halt: Halt::new(cx, files, &mut consensus, local),
-            comparisons: Comparisons::default(),
+            comparisons: Comparisons::new(cx, files),
             consensus,
             replica: Replica::new(store, applied),
             reads: Reads::new(cx.config()),

@@ -381,6 +381,11 @@ catalogue! {
     I19 "a client agent learns of a recovery only by gossip" Planted;
     I20 "the current process of a server is not told of its outdated disk" Planted;
     I21 "a snapshot does not wait for the comparison of the compacted terms" Planted;
+    I22 "a recovery halts servers that have a leader" Planted;
+    I23 "a client agent follows a recovery although its own servers have a leader" Planted;
+    I24 "a recovery begins without asking the other servers" Planted;
+    I25 "a new server gets its vote, and is ready, beside its dead predecessor" Planted;
+    I26 "a copy of a state counts as a second witness" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

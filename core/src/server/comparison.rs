@@ -11,8 +11,11 @@
 //!
 //! The hash covers what a backup has, in its format, which is the same in all releases. Without a majority for one
 //! hash, no server halts, and the leader reports the difference.
+//!
+//! A state from a snapshot has the faults of its source. So it is a *copy*, and no witness, until a majority of witnesses
+//! or all voters have had its hash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use tribune_api::diagnosis::{Finding, Severity, list};
@@ -25,6 +28,8 @@ use super::consensus::Consensus;
 use super::halt::Reason;
 use super::replica::Replica;
 use crate::cx::Cx;
+use crate::identity::files::{Files, text};
+use crate::local::LocalSync;
 use crate::output::Output;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, IncomingId, Reply, RpcError};
@@ -44,6 +49,9 @@ pub struct HashRequest {
     /// The server that has given this answer has to halt.
     #[n(4)]
     refuted: Option<HashReply>,
+    /// `Some(true)`: the copy has had the right hash at `index`. Only servers that have reported a copy get this.
+    #[n(5)]
+    confirms: Option<bool>,
 }
 
 /// The answer of a server.
@@ -55,6 +63,9 @@ pub struct HashReply {
     /// `None`: the question has come too late.
     #[n(1)]
     hash: Option<u64>,
+    /// `Some(true)`: the state is a copy.
+    #[n(2)]
+    is_copy: Option<bool>,
 }
 
 /// A state that the shell hashes on another thread.
@@ -71,13 +82,21 @@ pub struct StateHash(HashReply);
 impl HashJob {
     /// O(size).
     pub fn run(self) -> StateHash {
-        StateHash(HashReply { applied: self.index, hash: Some(self.state.to_backup().digest()) })
+        StateHash(HashReply {
+            applied: self.index,
+            hash: Some(self.state.to_backup().digest()),
+            is_copy: None,
+        })
     }
 }
 
 /// This server's part in the comparisons.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
+    /// The last entry of the snapshot, while the state is a copy.
+    copied_at: Option<Index>,
+    /// What the file says about that.
+    saved: Option<Index>,
     /// The entry after which the state is to be hashed, and the leader's call unless this server leads.
     question: Option<(Index, Option<IncomingId>)>,
     job: Option<HashJob>,
@@ -94,11 +113,31 @@ struct Round {
     /// When the next one begins.
     ends_at: Instant,
     hashes: BTreeMap<ServerId, u64>,
+    /// Those of these servers that have a copy.
+    copies: BTreeSet<ServerId>,
     /// The servers by their hashes, if the last comparison has found no majority for one.
     groups: Vec<Vec<ServerId>>,
 }
 
 impl Comparisons {
+    pub(super) fn new(cx: &mut Cx, files: &Files) -> Self {
+        let copied_at = files.value(cx, COPIED).map(Index);
+        Self { copied_at, saved: copied_at, ..Self::default() }
+    }
+
+    /// The state is now that of a snapshot of the leader.
+    pub(super) fn on_installed(&mut self, cx: &Cx, local: &mut LocalSync, index: Index) {
+        self.copied_at = Some(index);
+        self.save(cx, local);
+    }
+
+    /// Stores whether the state is a copy, if that has changed.
+    pub(super) fn save(&mut self, cx: &Cx, local: &mut LocalSync) {
+        if std::mem::replace(&mut self.saved, self.copied_at) != self.copied_at {
+            local.save(cx.now(), vec![(COPIED, text(self.copied_at))]);
+        }
+    }
+
     /// Begins a comparison, if this server leads and it is time.
     pub(super) fn check(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
         let (now, raft) = (cx.now(), consensus.raft());
@@ -113,15 +152,17 @@ impl Comparisons {
             index,
             ends_at: now + FIRST_PAUSE,
             hashes,
+            copies: BTreeSet::new(),
             groups,
         });
         if now < round.ends_at {
             return;
         }
         round.hashes.clear();
+        round.copies.clear();
         (round.index, round.ends_at) = (index, now + interval(replica.view()));
         for id in raft.configuration().members().filter(|it| *it != raft.id()) {
-            let call = request(consensus, id, index, None);
+            let call = Call::Hash(Box::new(request(consensus, id, index)));
             cx.call(call, Target::Server(id), Origin::Comparison(id, index), round.ends_at);
         }
         self.ask(cx, replica, index, None);
@@ -142,17 +183,23 @@ impl Comparisons {
             cx.push(Output::Respond { to: id, result: Err(RpcError::NoLeader) });
             return None;
         }
+        if call.confirms == Some(true) {
+            self.copied_at.take_if(|it| *it <= call.index);
+            cx.push(Output::Respond { to: id, result: Ok(Reply::Hash(HashReply::default())) });
+            return None;
+        }
         let Some(refuted) = call.refuted else {
             self.ask(cx, replica, call.index, Some(id));
             return None;
         };
         cx.push(Output::Respond { to: id, result: Ok(Reply::Hash(refuted)) });
         let reason = if refuted.hash.is_some() { Reason::State } else { Reason::Log };
-        (self.answer == Some(refuted)).then_some(reason)
+        let is_own = |it: HashReply| (it.applied, it.hash) == (refuted.applied, refuted.hash);
+        self.answer.is_some_and(is_own).then_some(reason)
     }
 
     fn ask(&mut self, cx: &mut Cx, replica: &Replica, index: Index, call: Option<IncomingId>) {
-        let late = HashReply { applied: replica.applied(), hash: None };
+        let late = HashReply { applied: replica.applied(), hash: None, is_copy: None };
         self.answer(cx, late);
         self.question = Some((index, call));
         if index < replica.applied() {
@@ -189,6 +236,7 @@ impl Comparisons {
         StateHash(own): StateHash,
     ) -> Option<Reason> {
         let (index, call) = self.question.filter(|it| it.0 == own.applied)?;
+        let own = HashReply { is_copy: self.copied_at.map(|_| true), ..own };
         self.answer(cx, own);
         if call.is_some() {
             return None;
@@ -214,20 +262,39 @@ impl Comparisons {
             refute(cx, consensus, from, answer);
         }
         round.hashes.insert(from, answer.hash?);
+        if answer.is_copy == Some(true) && !bug!(I26) {
+            round.copies.insert(from);
+        }
         let mut groups = BTreeMap::<u64, Vec<ServerId>>::new();
         for (id, hash) in &round.hashes {
             groups.entry(*hash).or_default().push(*id);
         }
-        let is_quorum = |group: &[ServerId]| raft.configuration().agreed(|id| group.contains(&id));
-        let Some((&agreed, _)) = groups.iter().find(|it| is_quorum(it.1)) else {
+        let configuration = raft.configuration();
+        let is_right = |group: &[ServerId]| {
+            configuration.agreed(|id| group.contains(&id) && !round.copies.contains(&id))
+                || configuration.voters.keys().all(|id| group.contains(id))
+        };
+        let Some((&agreed, group)) = groups.iter().find(|it| is_right(it.1)) else {
             if 1 < groups.len() {
                 round.groups = groups.into_values().collect();
             }
             return None;
         };
         round.groups.clear();
+        for id in round.copies.extract_if(.., |it| group.contains(it)) {
+            if id == raft.id() {
+                self.copied_at.take_if(|it| *it <= index);
+            } else {
+                notify(cx, HashRequest { confirms: Some(true), ..request(consensus, id, index) });
+            }
+        }
         for (&id, &hash) in round.hashes.iter().filter(|it| *it.1 != agreed && *it.0 != raft.id()) {
-            refute(cx, consensus, id, HashReply { applied: index, hash: Some(hash) });
+            refute(
+                cx,
+                consensus,
+                id,
+                HashReply { applied: index, hash: Some(hash), is_copy: None },
+            );
         }
         round.hashes.get(&raft.id()).filter(|it| **it != agreed).map(|_| Reason::State)
     }
@@ -241,25 +308,39 @@ impl Comparisons {
         };
         let group =
             |ids: &Vec<ServerId>| format!("({})", list(&ids.iter().map(name).collect::<Vec<_>>()));
-        let problem = format!(
+        let mut problem = format!(
             "These servers have different states after the same entries, and no majority agrees: {}.",
             list(&round.groups.iter().map(group).collect::<Vec<_>>())
         );
-        let advice = "Start the missing servers, so that a majority decides. Otherwise compare the output of `tribune \
-                      snapshot save -stale` at each, and replace those with wrong data by empty ones, one at a time.";
+        if !round.copies.is_empty() {
+            let copies: Vec<_> = round.copies.iter().map(name).collect();
+            problem += &format!(
+                " These only have a copy of another state, and do not count: {}.",
+                list(&copies)
+            );
+        }
+        let advice = "Start the missing servers with their own disks, so that a majority decides. An empty one may only \
+                      copy the leader. Otherwise compare `tribune kv export -stale` at each, and let one with the \
+                      right data lead. Then, one at a time, move the data directories of the others aside, and start \
+                      them with empty ones.";
         Some(Severity::Critical.finding("states_differ", "", problem, advice))
     }
 }
 
-fn request(consensus: &Consensus, to: ServerId, index: Index, refuted: Option<HashReply>) -> Call {
+fn request(consensus: &Consensus, to: ServerId, index: Index) -> HashRequest {
     let (cluster, term) = (consensus.cluster().unwrap_or_default(), consensus.raft().term());
-    Call::Hash(Box::new(HashRequest { cluster, term, to, index, refuted }))
+    HashRequest { cluster, term, to, index, refuted: None, confirms: None }
 }
 
-/// Tells a server that its answer is wrong. If that is lost, the next comparison repeats it.
+/// Tells a server that its answer is wrong.
 fn refute(cx: &mut Cx, consensus: &Consensus, to: ServerId, answer: HashReply) {
-    let call = request(consensus, to, answer.applied, Some(answer));
-    cx.call(call, Target::Server(to), Origin::Notice, cx.now() + INTERVAL_MIN);
+    notify(cx, HashRequest { refuted: Some(answer), ..request(consensus, to, answer.applied) });
+}
+
+/// Sends a verdict. If it is lost, the next comparison repeats it.
+fn notify(cx: &mut Cx, verdict: HashRequest) {
+    let target = Target::Server(verdict.to);
+    cx.call(Call::Hash(Box::new(verdict)), target, Origin::Notice, cx.now() + INTERVAL_MIN);
 }
 
 /// The time between two comparisons, of which hashing takes less than a hundredth.
@@ -271,3 +352,5 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// A new leader first answers the requests that have waited for it.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
+
+const COPIED: &str = "raft/status/copied-state";

@@ -47,7 +47,7 @@ impl Server {
         call: &HashRequest,
     ) {
         let reason = self.comparisons.on_call(cx, &self.consensus, &self.replica, id, call);
-        self.halt_for(cx, local, reason);
+        self.conclude_comparison(cx, local, reason);
     }
 
     pub(super) fn on_compared(
@@ -60,7 +60,7 @@ impl Server {
     ) {
         if let Ok(Reply::Hash(answer)) = result {
             let reason = self.comparisons.on_answer(cx, &self.consensus, from, index, answer);
-            self.halt_for(cx, local, reason);
+            self.conclude_comparison(cx, local, reason);
         }
     }
 
@@ -70,10 +70,11 @@ impl Server {
 
     pub(crate) fn on_hashed(&mut self, cx: &mut Cx, local: &mut LocalSync, hash: StateHash) {
         let reason = self.comparisons.on_hashed(cx, &self.consensus, hash);
-        self.halt_for(cx, local, reason);
+        self.conclude_comparison(cx, local, reason);
     }
 
-    fn halt_for(&mut self, cx: &mut Cx, local: &mut LocalSync, reason: Option<Reason>) {
+    fn conclude_comparison(&mut self, cx: &mut Cx, local: &mut LocalSync, reason: Option<Reason>) {
+        self.comparisons.save(cx, local);
         if let Some(reason) = reason {
             self.halt.halt(cx, &mut self.consensus, local, reason);
         }

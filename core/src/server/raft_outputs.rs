@@ -265,6 +265,7 @@ impl Server {
     ) {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
+        self.comparisons.on_installed(cx, local, last.index);
         self.recheck_permissions(cx, &Revision::ALL);
         self.locks.recheck();
         self.reads.recheck_parked(cx, &self.replica);

@@ -36,6 +36,7 @@ use crate::identity::copies::Copies;
 use crate::identity::files::Files;
 use crate::identity::home::Home;
 use crate::identity::incarnation::ClientMoves;
+use crate::identity::recovery_check::RecoveryCheck;
 use crate::input::Input;
 use crate::leave::Leave;
 use crate::local::LocalSync;
@@ -65,6 +66,7 @@ pub struct Agent {
     membership: Membership,
     claims: Claims,
     copies: Copies,
+    recovery: RecoveryCheck,
     home: Home,
     /// The moves of a client agent.
     moves: ClientMoves,
@@ -163,6 +165,7 @@ impl Agent {
             if is_server { configured.and_then(|it| it.parse().ok()) } else { moves.address() };
         let mut this = Self {
             copies: Copies::new(&cx, Rng::stream(seed, "run").draw(), former),
+            recovery: RecoveryCheck::default(),
             home,
             moves,
             backlog: identity::Backlog::default(),
@@ -186,6 +189,7 @@ impl Agent {
         }
         this.announce();
         this.ask_former_address(true);
+        this.check_recovery();
         this
     }
 
@@ -257,7 +261,7 @@ impl Agent {
                 }
             }
             ShellInput::Handshake { address, clusters } => {
-                self.home.on_handshake(&address, &clusters);
+                self.home.on_handshake(&self.cx, address, clusters);
             }
             ShellInput::ListLimit(len_max) => self.set_list_limit(len_max),
             ShellInput::StopRetrying(id) => self.stop_retrying(now, id),
@@ -337,6 +341,7 @@ impl Agent {
             server.handle_timeout(cx, membership, local, leave.is_some());
         } else {
             self.moves.handle_timeout(cx, local);
+            self.home.handle_timeout(cx, membership);
             self.lookups.handle_timeout(cx);
             self.shared_queries.handle_timeout(cx);
         }
@@ -356,6 +361,7 @@ impl Agent {
                 .poll_timeout()
                 .min(self.shared_queries.poll_timeout())
                 .min(self.moves.poll_timeout())
+                .min(self.home.poll_timeout())
                 .min(self.poll_cache_timeout())
                 .min(self.tokens.poll_timeout(&self.cx)),
         };
@@ -609,10 +615,7 @@ impl Agent {
 
     /// A call to another agent has ended.
     fn on_call_result(&mut self, ended: CallResult) {
-        let CallResult { origin, target, result, was_slow, served_by } = ended;
-        if let Some(generation) = served_by.as_ref().and_then(|it| self.home.shown_by(it)) {
-            self.follow_generation(generation);
-        }
+        let CallResult { origin, target, result, was_slow } = ended;
         let Self { cx, membership, local, leave, server, .. } = self;
         match (origin, server) {
             (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),
@@ -620,14 +623,9 @@ impl Agent {
                 membership.exchanged(cx.now(), pool, id, result.ok());
             }
             (Origin::Keyring(pool, id), _) => membership.on_keyring_confirmed(cx, pool, id, result),
-            (Origin::Claim(name), server) => {
-                if let (Ok(rpc::Reply::Identity(identity)), None) = (&result, server) {
-                    self.news.on_identity(cx, identity);
-                }
-                if let Some(member) = self.claims.on_reply(cx, membership, &name, result.ok()) {
-                    self.on_server_confirmed(&member);
-                }
-            }
+            (Origin::Claim(name), _) => self.on_claim_reply(&name, result.ok()),
+            (Origin::Recovery, _) => self.on_recovery_reply(result.ok()),
+            (Origin::Succession(address), _) => self.on_succession_reply(address, result.is_ok()),
             (Origin::Meeting(errand), _) => self.on_meeting_reply(errand, result.ok()),
             (Origin::ClusterKeys(id), _) => match result {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
@@ -666,7 +664,7 @@ impl Agent {
                 self.advance_leave();
             }
             (origin, Some(server)) => {
-                let ended = CallResult { origin, target, result, was_slow, served_by };
+                let ended = CallResult { origin, target, result, was_slow };
                 server.on_call_result(cx, membership, local, ended);
             }
             (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
@@ -742,9 +740,10 @@ impl Agent {
     }
 
     /// The ids that this server's cluster has had, the current one last. Client agents have only an
-    /// [origin](Self::origin).
+    /// [origin](Self::origin). A server has none until it has decided whether its recovery begins.
     pub fn clusters(&self) -> &[ClusterId] {
-        self.server.as_ref().map_or(&[], |it| &it.raft().configuration().clusters)
+        let server = self.server.as_ref().filter(|_| !self.recovery.is_open());
+        server.map_or(&[], |it| &it.raft().configuration().clusters)
     }
 }
 

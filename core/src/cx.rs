@@ -106,6 +106,11 @@ impl Cx {
         self.security_version
     }
 
+    /// Makes the shell publish the view and the clusters again.
+    pub(crate) const fn renew_view(&mut self) {
+        self.security_version += 1;
+    }
+
     pub(crate) fn set_security(&mut self, security: Security) {
         Arc::make_mut(&mut self.config.context).cluster_keys = security.cluster_keys.clone();
         self.security = security;

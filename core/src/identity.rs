@@ -24,8 +24,13 @@
 //! # The generation of a cluster
 //!
 //! Each recovery adds an id to the Raft configuration, and each restore raises the index of the state. Servers announce
-//! both once their logs have them (`generation.rs`). A client agent stores the highest generation that it has seen, and
-//! calls no server of a lower one (`home.rs`). A server of a lower one halts (`server/halt.rs`).
+//! both once their logs have them (`generation.rs`). But a recovery may be a mistake, so **a generation that has a leader
+//! yields only to an operator**:
+//!
+//! 1. A recovery does not begin while the other servers can do without it (`recovery_check.rs`).
+//! 2. A server without a leader halts when it meets a later generation (`server/generations.rs`).
+//! 3. A client agent follows a later generation when its own one has no leader (`succession.rs`). It stores that, and
+//!    calls no server of another one (`home.rs`).
 //!
 //! # What cannot be detected
 //!
@@ -47,6 +52,8 @@ pub(crate) mod files;
 pub(crate) mod generation;
 pub(crate) mod home;
 pub(crate) mod incarnation;
+pub(crate) mod recovery_check;
+mod succession;
 
 use std::net::SocketAddr;
 
@@ -55,6 +62,7 @@ use tribune_base::id::{ClusterId, NodeId, Term};
 use tribune_base::time::Duration;
 
 use self::incarnation::{Incarnation, Lineage};
+use self::recovery_check::ClusterView;
 
 /// The folder in the data directory of a client agent.
 pub const DIRECTORY: &str = "identity";
@@ -91,6 +99,9 @@ pub struct Run {
     #[n(9)]
     #[cbor(default)]
     is_stopping: bool,
+    /// `None` for a client agent, for a server without a cluster, and up to release 0.3.0.
+    #[n(10)]
+    view: Option<ClusterView>,
 }
 
 /// Asks an agent for its [`Run`], and may show it another one with its id.

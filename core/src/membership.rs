@@ -7,6 +7,7 @@ pub mod join;
 mod keyring;
 mod pool;
 pub mod recovery;
+pub(crate) mod server_tags;
 pub(crate) mod user_event;
 
 use std::collections::BTreeMap;
@@ -35,7 +36,8 @@ use crate::rpc;
 use crate::security::Security;
 use keyring::KeyringRequests;
 use pool::Gossip;
-pub(crate) use pool::{JoinOutcome, PoolEvent, ServerTags};
+pub(crate) use pool::{JoinOutcome, PoolEvent};
+pub(crate) use server_tags::ServerTags;
 
 /// The pools that this agent belongs to.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ pub(crate) mod consensus;
 mod contact;
 mod discovery;
 mod failover;
+mod generations;
 mod halt;
 mod integrity;
 mod intentions;
@@ -59,6 +60,7 @@ use comparison::Comparisons;
 use consensus::Consensus;
 use contact::GossipContact;
 use discovery::Discovery;
+use generations::Generations;
 use halt::Halt;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
@@ -88,6 +90,7 @@ pub(crate) struct Server {
     /// The end of the log at the start.
     first_last: LogId,
     halt: Halt,
+    generations: Generations,
     comparisons: Comparisons,
     /// Whether [`Self::review_servers`] is due.
     is_review_due: bool,
@@ -115,6 +118,7 @@ impl Server {
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
             first_last: consensus.raft().last(),
             halt: Halt::new(cx, files, &mut consensus, local),
+            generations: Generations::new(cx, files),
             comparisons: Comparisons::new(cx, files),
             consensus,
             replica: Replica::new(store, applied),
@@ -486,6 +490,8 @@ impl Server {
             | Origin::ClusterKeys(_)
             | Origin::Claim(_)
             | Origin::Meeting(_)
+            | Origin::Recovery
+            | Origin::Succession(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
     }

@@ -147,6 +147,11 @@ impl Log {
         self.forced = Some((if is_new { Index(0) } else { self.last().index }, configuration));
     }
 
+    /// Undoes [`Self::force`].
+    pub(crate) fn end_force(&mut self) {
+        self.forced = None;
+    }
+
     /// All entries up to `commit` are committed. The forced configuration ends as soon as it is among them, although
     /// further changes may be in progress: it must not be forced again after those.
     pub(crate) fn on_committed(&mut self, commit: Index) {

@@ -61,4 +61,23 @@ impl Node {
         self.check_invariants();
         Ok(())
     }
+
+    /// Undoes [`Node::recover`]. The node must have had no message and no timeout since.
+    #[doc(hidden)]
+    pub fn cancel_recovery(&mut self, now: Instant) {
+        assert!(
+            matches!(self.role, RoleState::Follower { leader: None }),
+            "the recovery has begun"
+        );
+        self.advance(now);
+        self.log.end_force();
+        self.restart_election_timer();
+        self.check_invariants();
+    }
+
+    /// The last configuration in the log, also during a recovery.
+    #[doc(hidden)]
+    pub fn logged_configuration(&self) -> &Configuration {
+        self.log.configuration_at(self.log.configuration_index())
+    }
 }

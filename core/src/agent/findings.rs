@@ -15,6 +15,7 @@ impl Agent {
         let Self { cx, membership, local, server, news, .. } = self;
         findings.extend(self.home.findings(cx, membership));
         findings.extend(self.copies.finding(cx.now()));
+        findings.extend(self.recovery.finding(cx.now()));
         findings.extend(self.lookups.finding(cx));
         if let Some(server) = server {
             findings.extend(server.findings(cx, membership));

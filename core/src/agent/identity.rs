@@ -49,8 +49,9 @@ impl Agent {
     }
 
     /// Whether the agent handles its inputs. At a new address, it first asks whether it still runs at the former one.
+    /// Before a recovery, it asks the other servers.
     pub const fn is_acting(&self) -> bool {
-        self.copies.may_act()
+        self.copies.may_act() && !self.recovery.is_open()
     }
 
     /// Why the agent has [stopped](crate::Output::Stop), if another one has its id or its name. The text has the remedy.
@@ -110,17 +111,52 @@ impl Agent {
                 lineage: None,
                 term: None,
                 is_stopping,
+                view: None,
             };
         };
         // A lone voter writes its log by itself, also if it is a copy.
         let incarnation = server.incarnation(&self.cx, self.withholds_raft_messages());
         let (lineage, term) = (server.lineage(&self.local), server.raft().term());
-        Process { incarnation, lineage: Some(lineage), term: Some(term), is_stopping }
+        Process {
+            incarnation,
+            lineage: Some(lineage),
+            term: Some(term),
+            is_stopping,
+            view: server.cluster_view(&self.cx),
+        }
     }
 
     pub(super) fn ask_former_address(&mut self, waits: bool) {
         let own = self.process();
         self.copies.ask_former_address(&mut self.cx, &own, waits);
+    }
+
+    /// Asks the other servers, if this one has a `peers.json`.
+    pub(super) fn check_recovery(&mut self) {
+        if let Some(server) = self.server.as_ref().filter(|it| it.raft().is_recovering()) {
+            self.recovery.begin(&mut self.cx, server.raft());
+            self.decide_recovery();
+        }
+    }
+
+    pub(super) fn on_recovery_reply(&mut self, reply: Option<Reply>) {
+        self.recovery.on_reply(&self.cx, reply);
+        self.decide_recovery();
+    }
+
+    fn decide_recovery(&mut self) {
+        let Self { cx, recovery, local, server: Some(server), .. } = self else { return };
+        if recovery.is_open() {
+            return;
+        }
+        if recovery.decide(cx, server.raft()) {
+            server.begin_recovery(cx, local);
+        } else {
+            server.cancel_recovery(cx, local);
+        }
+        cx.renew_view();
+        // The backlog may have gossip, which gets the tags at once.
+        self.announce();
     }
 
     pub(super) fn handle_identity_timeout(&mut self) {
@@ -173,7 +209,7 @@ impl Agent {
     pub(super) fn settle_identity(&mut self) -> bool {
         if !self.is_acting() {
             while let Some(result) = self.cx.poll_call_result() {
-                if matches!(result.origin, Origin::Meeting(_)) {
+                if matches!(result.origin, Origin::Meeting(_) | Origin::Recovery) {
                     self.on_call_result(result);
                 } else {
                     self.backlog.results.push(result);

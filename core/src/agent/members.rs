@@ -1,5 +1,7 @@
 //! The events of the gossip pools.
 
+use std::net::SocketAddr;
+
 use tribune_base::id::ServerId;
 use tribune_gossip::{Change, Member, MemberEvent, Status};
 
@@ -11,6 +13,7 @@ use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{PoolEvent, ServerTags};
 use crate::pool_kind::PoolKind;
+use crate::rpc::Reply;
 use crate::rpc::calls::{Origin, Target};
 
 impl Agent {
@@ -35,11 +38,7 @@ impl Agent {
                 let now = cx.now();
                 cx.directory
                     .on_joined(outcome.result.is_ok(), |name| membership.lan().doubts(now, name));
-                let chosen = self.home.chosen_generation(cx, membership, id, &outcome);
                 self.home.on_joined(cx, (membership, local), id, outcome);
-                if let Some(generation) = chosen {
-                    self.follow_generation(generation);
-                }
             }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
             PoolEvent::RemoteKeyring(query, operation) => {
@@ -63,18 +62,9 @@ impl Agent {
     /// A member of this datacenter has changed.
     fn on_member(&mut self, event: &MemberEvent) {
         if matches!(event.change, Change::Join | Change::Update) {
-            let needs_proof = if self.server.is_some() {
-                needs_confirmation(&self.cx, &event.member)
-            } else {
-                let has_news = self.news.on_member(&self.cx, &event.member, &mut self.local);
-                let has_news = has_news || self.home.raised_by(&event.member.tags).is_some();
-                self.cx.security().proves_roles() && (has_news || self.changes_acl(&event.member))
-            };
-            if needs_proof {
-                self.claims.insert(&mut self.cx, &event.member);
-            } else {
-                self.believe(&event.member);
-            }
+            self.examine(&event.member);
+        } else {
+            self.home.on_member_gone(&event.member);
         }
         self.local.set_member_count(self.cx.now(), self.membership.lan().live_count());
         if !self.membership.lan().is_alone() {
@@ -86,6 +76,22 @@ impl Agent {
         }
     }
 
+    /// Believes the tags of a member that is alive, or first asks it for them.
+    fn examine(&mut self, member: &Member) {
+        let needs_proof = if self.server.is_some() {
+            needs_confirmation(&self.cx, member)
+        } else {
+            let has_news = self.news.on_member(&self.cx, member, &mut self.local);
+            let has_news = has_news || self.home.is_concerned_by(member);
+            self.cx.security().proves_roles() && (has_news || self.changes_acl(member))
+        };
+        if needs_proof {
+            self.claims.insert(&mut self.cx, member);
+        } else {
+            self.believe(member);
+        }
+    }
+
     /// A member of the datacenter of this client agent has changed.
     fn on_member_of_client(&mut self, event: &MemberEvent) {
         let Self { cx, membership, local, home, .. } = self;
@@ -94,10 +100,7 @@ impl Agent {
             let origin = cx.origin;
             home.on_servers_changed(cx, membership, local);
             // The first server of a cluster may already have a later generation.
-            if origin.is_none()
-                && cx.origin.is_some()
-                && home.raised_by(&event.member.tags).is_some()
-            {
+            if origin.is_none() && cx.origin.is_some() && home.is_concerned_by(&event.member) {
                 return self.on_member(event);
             }
         }
@@ -107,13 +110,13 @@ impl Agent {
     /// Acts on the tags of a member that is alive.
     fn believe(&mut self, member: &Member) {
         self.on_member_alive(member);
-        if let Some(generation) = self.home.raised_by(&member.tags) {
+        if let Some(generation) = self.home.on_member_alive(member) {
             self.follow_generation(generation);
         }
     }
 
     /// From now on, this client agent calls only the servers of this generation.
-    pub(super) fn follow_generation(&mut self, generation: Generation) {
+    fn follow_generation(&mut self, generation: Generation) {
         let Self { cx, membership, local, home, .. } = self;
         home.set_generation(cx, local, generation);
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
@@ -127,10 +130,39 @@ impl Agent {
         }
         // A recovery may have lost rows of this agent.
         local.compare_with_server(cx.now());
+        let alive = membership.lan().members().filter(|it| it.status == Status::Alive);
+        let others: Vec<_> = alive.filter(|it| home.is_concerned_by(it)).cloned().collect();
+        for server in &others {
+            self.examine(server);
+        }
+    }
+
+    /// A server has said whether it has a leader, or has not answered.
+    pub(super) fn on_succession_reply(&mut self, address: SocketAddr, has_leader: bool) {
+        let Self { cx, membership, local, home, .. } = self;
+        if let Some(generation) = home.on_reply(cx, membership, local, address, has_leader) {
+            self.follow_generation(generation);
+        }
+    }
+
+    /// The call to a member that claims to be a server has ended.
+    pub(super) fn on_claim_reply(&mut self, name: &str, mut reply: Option<Reply>) {
+        let Self { cx, membership, claims, news, server, .. } = self;
+        // The call also reaches other generations, and so any cluster that has taken the address.
+        reply.take_if(|reply| {
+            let Reply::Identity(identity) = reply else { return false };
+            cx.origin.zip(identity.tags.origin()).is_some_and(|(own, theirs)| own != theirs)
+        });
+        if let (Some(Reply::Identity(identity)), None) = (&reply, server) {
+            news.on_identity(cx, identity);
+        }
+        if let Some(member) = claims.on_reply(cx, membership, name, reply) {
+            self.on_server_confirmed(&member);
+        }
     }
 
     /// A server has described itself over a connection that proves its role.
-    pub(super) fn on_server_confirmed(&mut self, member: &Member) {
+    fn on_server_confirmed(&mut self, member: &Member) {
         self.believe(member);
         if let Some(server) = &mut self.server {
             server.on_server_confirmed(&mut self.cx, &mut self.membership, member);

@@ -19,6 +19,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Identity;
 
 use super::incarnation::{Incarnation, Lineage};
+use super::recovery_check::ClusterView;
 use super::{Meeting, Run};
 use crate::cx::Cx;
 use crate::event::Event;
@@ -58,6 +59,7 @@ pub(crate) struct Process {
     /// The Raft term of a server.
     pub(crate) term: Option<Term>,
     pub(crate) is_stopping: bool,
+    pub(crate) view: Option<ClusterView>,
 }
 
 #[derive(Debug)]
@@ -316,6 +318,7 @@ impl Copies {
             incarnation: Some(own.incarnation),
             lineage: own.lineage.clone(),
             is_stopping: own.is_stopping,
+            view: own.view.clone(),
         }
     }
 }
@@ -400,6 +403,7 @@ fn a_lone_voter_that_has_just_moved_yields_to_its_original_and_not_to_its_copy()
             incarnation: Some(Incarnation::Server { last: at_start, is_configured: false }),
             lineage: Some(Lineage { last, addresses, is_durable: true }),
             is_stopping: false,
+            view: None,
         }
     };
     let original = run(10, 10, Some(9_000), &["a"]);

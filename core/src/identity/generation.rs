@@ -3,11 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::id::{ClusterId, Index};
 use tribune_gossip::Tags;
 
 use super::files::{Damaged, parse, words};
+use crate::membership::server_tags::RECOVERIES_TAG;
 use crate::news::RESTORE_TAG;
 
 /// A generation, as a server announces it and a client agent stores it.
@@ -57,14 +58,17 @@ impl Generation {
 
     /// Why the client agent `node` with this generation does not call a server with `other`.
     pub(crate) fn refusal(self, node: &str, server: &str, other: Self) -> Finding {
-        if self.recoveries <= other.recoveries {
+        if self.recoveries < other.recoveries {
+            return contested_recovery(server, node);
+        }
+        if self.recoveries == other.recoveries {
             return separate_recoveries(node, server);
         }
         let problem = format!(
             "Gossip lists {server} as alive, but {node} does not call it: a recovery has continued the cluster without it."
         );
-        let advice = "If it runs, stop it, and move its data directory aside. Only if the recovered servers are lost, \
-                      use `tribune join` with its address.";
+        let advice = "If it runs, stop it, and move its data directory aside. Only if the recovered servers are lost or \
+                      given up, use `tribune join` with its address.";
         Severity::Warning.finding("server_superseded", server, problem, advice)
     }
 }
@@ -75,8 +79,21 @@ pub(crate) fn separate_recoveries(node: &str, server: &str) -> Finding {
         "There are two clusters with different data: {node} and {server} belong to separate recoveries with \
          raft/peers.json."
     );
-    Severity::Critical.finding("split_cluster", "", problem, SPLIT_ADVICE)
+    Severity::Critical.finding("split_cluster", "", problem, ABANDON_ADVICE)
 }
+
+/// That the server `recovered` belongs to a recovery, beside which the cluster of the agent `other` has had a leader.
+pub(crate) fn contested_recovery(recovered: &str, other: &str) -> Finding {
+    let problem = format!(
+        "There are two clusters with different data: {recovered} belongs to a recovery with raft/peers.json, but the \
+         former cluster has gone on, and {other} belongs to that."
+    );
+    Severity::Critical.finding("split_cluster", "", problem, ABANDON_ADVICE)
+}
+
+const ABANDON_ADVICE: &str = "Delete nothing: either may have the last copy of acknowledged writes. Choose the one to \
+    give up, and run `tribune operator raft abandon FILE` at one of its servers. That saves its data, halts its servers, \
+    and sends its client agents to the other one. If its servers are down, use `tribune join` at those client agents.";
 
 /// That the recovery of `node` lists a server which takes no part in it.
 pub(crate) fn incomplete_recovery(node: &str, server: &str) -> Finding {
@@ -84,8 +101,11 @@ pub(crate) fn incomplete_recovery(node: &str, server: &str) -> Finding {
         "The file raft/peers.json of {node} lists {server}, but gossip has {server} in the cluster from before the \
          recovery. There it does not vote for {node}."
     );
-    let advice = "If that server has started without the file, stop it, give it the same file, and start it again.";
-    Severity::Critical.finding("recovery_incomplete", server, problem, advice)
+    let advice = format!(
+        "If that server has started without the file, stop it, give it the same file, and start it again. If it has a \
+         leader, only restart {node}, which then deletes its file."
+    );
+    Severity::Critical.finding("recovery_incomplete", server, problem, &advice)
 }
 
 /// The index of the last restore of a server with these tags.
@@ -112,9 +132,6 @@ impl FromStr for Generation {
         })
     }
 }
-
-/// The member tag of a server with the number of recoveries in its log.
-pub(crate) const RECOVERIES_TAG: &str = "recoveries";
 
 #[test]
 fn only_a_higher_generation_of_the_same_cluster_replaces_the_own_one() {

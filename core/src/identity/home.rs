@@ -1,8 +1,7 @@
 //! The cluster of an agent, and the other clusters that it meets.
 //!
-//! A client agent takes the cluster of the first servers that it uses, and stores its generation. It follows a recovery
-//! at once, because that raises the generation of the same cluster. Either gossip reports the recovery, or a server has
-//! named it in a handshake, and then answers with a leader. The handshake alone may name one that never succeeds.
+//! A client agent takes the cluster of the first servers that it uses, and stores its generation. `succession.rs` decides
+//! when it follows a recovery, which begins another generation of the same cluster.
 //!
 //! Another cluster takes its place only if it answers at the addresses that the agent is told to join, and no own
 //! server answers. An address that the agent only remembers may belong to any machine by now. What follows depends on
@@ -18,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
@@ -28,10 +28,12 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Identity, Member, Status, Tags};
 
 use super::files::{Files, text};
-use super::generation::{Generation, restored_at};
+use super::generation::{Generation, contested_recovery, restored_at};
+use super::succession::{Decision, Position, Succession};
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::local::LocalSync;
+use crate::membership::server_tags::Halt;
 use crate::membership::{JoinOutcome, Membership, ServerTags};
 use crate::news::FOUNDED_TAG;
 use crate::pending::RequestId;
@@ -44,8 +46,9 @@ pub(crate) struct Home {
     stored: Stored,
     /// The members of other clusters by their addresses, and when each has last spoken.
     strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
-    /// The recovered generations that servers have named in their last handshakes, by their addresses.
-    handshakes: BTreeMap<String, Generation>,
+    succession: Succession,
+    /// Whether the agent has only just taken its cluster, and has seen no server of the generation that it assumes.
+    is_new: bool,
     /// The joins of a client agent that may change its cluster.
     joins: BTreeMap<RequestId, Join>,
     /// When the last of them has begun.
@@ -60,6 +63,8 @@ struct Stored {
     origin: Option<ClusterId>,
     /// `None`: the first one.
     generation: Option<Generation>,
+    /// A later generation beside which the own one has had a leader.
+    declined: Option<ClusterId>,
     /// Both addresses of each server.
     servers: BTreeSet<SocketAddr>,
     /// The addresses to join at which the cluster has had a server.
@@ -78,6 +83,7 @@ impl Stored {
             generation: files
                 .value(cx, GENERATION)
                 .filter(|it: &Generation| Some(it.origin) == origin),
+            declined: files.value(cx, DECLINED),
             servers: files.list(cx, SERVERS).into_iter().collect(),
             told: files.list(cx, TOLD).into_iter().collect(),
             rival: files.value(cx, RIVAL),
@@ -85,10 +91,11 @@ impl Stored {
         }
     }
 
-    fn texts(&self) -> [(&'static str, Option<Bytes>); 6] {
+    fn texts(&self) -> [(&'static str, Option<Bytes>); 7] {
         [
             (CLUSTER, text(self.origin)),
             (GENERATION, text(self.generation)),
+            (DECLINED, text(self.declined)),
             (SERVERS, text(&self.servers)),
             (TOLD, text(&self.told)),
             (RIVAL, text(self.rival)),
@@ -98,6 +105,10 @@ impl Stored {
 
     fn generation(&self) -> Option<Generation> {
         self.generation.or_else(|| self.origin.map(Generation::first))
+    }
+
+    fn position(&self) -> Option<Position> {
+        Some(Position { generation: self.generation()?, declined: self.declined })
     }
 }
 
@@ -121,39 +132,102 @@ impl Home {
         Self { stored, ..Self::default() }
     }
 
-    /// The generation that this client agent would have after it has met a server with these tags, if that is another.
-    pub(crate) fn raised_by(&self, tags: &Tags) -> Option<Generation> {
-        self.raised_to(Generation::of(tags)?)
+    /// The position of this client agent and the generation of a member, if that is a server of the same cluster.
+    fn compare(&self, member: &Member) -> Option<(Position, Generation)> {
+        let both = self.stored.position().zip(Generation::of(&member.tags));
+        both.filter(|(own, other)| own.generation.origin == other.origin)
     }
 
-    /// The agent at this address has named these clusters.
-    pub(crate) fn on_handshake(&mut self, address: &str, clusters: &[ClusterId]) {
-        match self.stored.generation().and_then(|it| it.recovered_as(clusters)) {
-            Some(generation) => _ = self.handshakes.insert(address.to_owned(), generation),
-            None => _ = self.handshakes.remove(address),
+    /// Whether the tags of a member could change the generation of this client agent.
+    pub(crate) fn is_concerned_by(&self, member: &Member) -> bool {
+        self.compare(member).is_some_and(|(Position { generation, .. }, other)| {
+            other.cluster != generation.cluster
+                || generation.after_meeting(other) != generation
+                || halt_of(member) == Some(Halt::Abandoned)
+        })
+    }
+
+    /// A member is alive, and its tags are true. Returns a generation that this client agent has to follow at once.
+    pub(crate) fn on_member_alive(&mut self, member: &Member) -> Option<Generation> {
+        let Some((own, other)) = self.compare(member) else {
+            self.on_member_gone(member);
+            return None;
+        };
+        let (is_own, halt) = (other.cluster == own.generation.cluster, halt_of(member));
+        if is_own && halt == Some(Halt::Abandoned) {
+            self.succession.on_abandoned();
+        }
+        self.succession.set_offer(own, member.id, (!is_own && halt.is_none()).then_some(other));
+        let next = own.generation.after_meeting(other);
+        let needs_no_leave = is_own || self.is_new && halt.is_none();
+        (needs_no_leave && next != own.generation && !bug!(I13)).then_some(next)
+    }
+
+    pub(crate) fn on_member_gone(&mut self, member: &Member) {
+        if let Some(own) = self.stored.position() {
+            self.succession.set_offer(own, member.id, None);
         }
     }
 
-    /// The generation that this client agent has after the server at this address has served it, if that is another.
-    pub(crate) fn shown_by(&self, address: &str) -> Option<Generation> {
-        self.raised_to(*self.handshakes.get(address)?).filter(|_| !bug!(I19))
+    /// The agent at this address has named these clusters.
+    pub(crate) fn on_handshake(&mut self, cx: &Cx, address: Arc<str>, clusters: Vec<ClusterId>) {
+        if !cx.config().server {
+            self.succession.on_handshake(self.stored.position(), address, clusters);
+        }
     }
 
-    fn raised_to(&self, other: Generation) -> Option<Generation> {
-        let own = self.stored.generation()?;
-        Some(own.after_meeting(other)).filter(|it| *it != own && !bug!(I13))
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.succession.poll_timeout()
     }
 
-    /// Whether this client agent may call a server. Its tags may be older than its handshake.
+    /// Asks the servers whether they have a leader, if that is due. After a restart, the pool may lack some of them.
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, membership: &Membership) {
+        if cx.now() < self.poll_timeout() {
+            return;
+        }
+        let known = || own_servers(cx, membership);
+        let mut servers: BTreeSet<_> = known().filter_map(rpc_address).collect();
+        let others = self.stored.servers.iter().copied().chain(membership.told());
+        servers.extend(
+            others.filter(|it| !known().any(|server| server.listens_at(*it))).take(UNLISTED_MAX),
+        );
+        self.succession.ask(cx, servers);
+    }
+
+    /// That call has ended. Returns the generation of this client agent, if its directory has to follow that.
+    pub(crate) fn on_reply(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+        local: &mut LocalSync,
+        address: SocketAddr,
+        has_leader: bool,
+    ) -> Option<Generation> {
+        let own = self.stored.position()?;
+        let server = own_servers(cx, membership).find(|it| it.listens_at(address));
+        let announced = server.and_then(ServerTags::of).and_then(|it| it.cluster);
+        match self.succession.on_reply(cx, own, address, announced, has_leader)? {
+            Decision::Follow(generation) => Some(generation),
+            Decision::Decline(cluster) => {
+                self.store(cx, local, Stored { declined: Some(cluster), ..self.stored.clone() });
+                Some(own.generation)
+            }
+        }
+    }
+
+    /// Whether the directory of this client agent keeps a server. Its tags may be older than its handshake. Requests wait
+    /// for a server whose generation the agent may be about to follow.
     pub(crate) fn may_call(&self, server: &Member) -> bool {
-        let Some((own, other)) = self.stored.generation().zip(Generation::of(&server.tags)) else {
-            return true;
-        };
-        let named = ServerTags::of(server).and_then(|it| self.handshakes.get(&it.address));
-        own.origin != other.origin
-            || own.after_meeting(other).cluster == other.cluster
-            || named.is_some_and(|it| it.cluster == own.cluster)
-            || bug!(I13)
+        let Some((own, other)) = self.compare(server) else { return true };
+        self.is_of_own_generation(server) || own.successor(other).is_some() || bug!(I13)
+    }
+
+    fn is_of_own_generation(&self, server: &Member) -> bool {
+        self.compare(server).is_none_or(|(own, other)| {
+            let named =
+                ServerTags::of(server).and_then(|it| self.succession.cluster_at(&it.address));
+            [Some(other.cluster), named].contains(&Some(own.generation.cluster))
+        })
     }
 
     /// Stores the generation of this client agent. Its directory has to follow.
@@ -163,7 +237,13 @@ impl Home {
         local: &mut LocalSync,
         generation: Generation,
     ) {
-        self.store(cx, local, Stored { generation: Some(generation), ..self.stored.clone() });
+        let mut stored = Stored { generation: Some(generation), ..self.stored.clone() };
+        if self.stored.generation().is_some_and(|it| it.cluster != generation.cluster) {
+            stored.declined = None;
+            self.is_new = false;
+            self.succession.on_followed();
+        }
+        self.store(cx, local, stored);
     }
 
     /// The servers of a client agent have changed. It has no cluster while all of them are of an earlier release.
@@ -195,8 +275,15 @@ impl Home {
                 stored.origin.into_iter().chain(stored.former).filter(|it| Some(*it) != origin);
             stored =
                 Stored { origin, former: former.take(FORMER_MAX).collect(), ..Stored::default() };
+            self.is_new = true;
+            self.succession.on_followed();
         }
-        let both = |it: &Member| Some([it.addr, (it.addr.ip(), ServerTags::of(it)?.port).into()]);
+        let cluster = stored.generation().map(|it| it.cluster);
+        let is_assumed = |it: &Member| {
+            it.status == Status::Alive && ServerTags::of(it).is_some_and(|it| it.cluster == cluster)
+        };
+        self.is_new &= !own_servers(cx, membership).any(is_assumed);
+        let both = |it: &Member| Some([it.addr, rpc_address(it)?]);
         stored.servers = own_servers(cx, membership).filter_map(both).flatten().collect();
         stored.told.extend(membership.told().filter(|it| stored.servers.contains(it)));
         self.store(cx, local, stored);
@@ -256,6 +343,11 @@ impl Home {
             let own = known.chain(self.remembered(cx, membership, &join)).collect();
             self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
             membership.join(cx, PoolKind::Lan, id, own);
+        } else if let Some(server) = self.joined_server(membership, &join, &outcome) {
+            match (halt_of(server), Generation::of(&server.tags)) {
+                (None, Some(generation)) => self.succession.on_join(id, generation),
+                _ => cx.fail(id, Error::Join(format!("the server {} has halted", server.name))),
+            }
         } else {
             if outcome.result.is_ok() && !join.by_operator {
                 self.store_told(cx, local, &join);
@@ -316,18 +408,16 @@ impl Home {
             && !bug!(I15)
     }
 
-    /// The generation of the servers that an operator has just joined, if this client agent reaches none of its own.
-    pub(crate) fn chosen_generation(
+    /// The server that an operator has just joined, if it is of another generation than this client agent.
+    fn joined_server<'a>(
         &self,
-        cx: &Cx,
-        membership: &Membership,
-        id: RequestId,
+        membership: &'a Membership,
+        join: &Join,
         outcome: &JoinOutcome,
-    ) -> Option<Generation> {
-        self.joins.get(&id).filter(|it| it.by_operator && cx.directory.are_all_silent())?;
-        let is_joined = |it: &&Member| outcome.joined.iter().any(|address| it.listens_at(*address));
-        let mut joined = own_servers(cx, membership).filter(is_joined);
-        joined.find(|it| !self.may_call(it)).and_then(|it| Generation::of(&it.tags))
+    ) -> Option<&'a Member> {
+        let is_joined = |it: &Member| outcome.joined.iter().any(|address| it.listens_at(*address));
+        let mut alive = membership.lan().members().filter(|it| it.status == Status::Alive);
+        alive.find(|it| join.by_operator && is_joined(it) && !self.is_of_own_generation(it))
     }
 
     /// The tags of a server of another cluster that answers at most addresses to join, or with most of its servers.
@@ -421,7 +511,9 @@ impl Home {
                 format!("{node} belongs to {own}, but {name} at {address} belongs to {other}.");
             if is_server(&it.tags) {
                 let problem = format!("There are two clusters with different data. {problem}");
-                return Severity::Critical.finding("split_cluster", "", problem, SPLIT_ADVICE);
+                let advice =
+                    if self.is_superseded(&it.tags) { RETURN_ADVICE } else { SPLIT_ADVICE };
+                return Severity::Critical.finding("split_cluster", "", problem, advice);
             }
             Severity::Warning.finding("member_refused", &address, problem, STRANGER_ADVICE)
         };
@@ -438,9 +530,15 @@ impl Home {
         for server in own_servers(cx, membership) {
             if let Some((own, other)) = self.stored.generation().zip(Generation::of(&server.tags))
                 && server.status == Status::Alive
+                && halt_of(server).is_none()
                 && !self.may_call(server)
             {
-                findings.push(own.refusal(&cx.config().name, &server.name, other));
+                let node = &cx.config().name;
+                if ServerTags::of(server).is_some_and(|it| it.contested == Some(own.cluster)) {
+                    findings.push(contested_recovery(node, &server.name));
+                } else {
+                    findings.push(own.refusal(node, &server.name, other));
+                }
             }
         }
         findings
@@ -465,6 +563,14 @@ fn own_servers<'a>(cx: &'a Cx, membership: &'a Membership) -> impl Iterator<Item
     membership.lan().members().filter(|it| it.status != Status::Left).filter(is_own)
 }
 
+fn rpc_address(server: &Member) -> Option<SocketAddr> {
+    Some((server.addr.ip(), ServerTags::of(server)?.port).into())
+}
+
+fn halt_of(server: &Member) -> Option<Halt> {
+    ServerTags::of(server)?.halt
+}
+
 fn is_server(tags: &Tags) -> bool {
     tags.get("role").is_some_and(|it| &**it == "consul")
 }
@@ -477,13 +583,22 @@ fn describe(tags: &Tags) -> String {
 }
 
 const STRANGER_ADVICE: &str = "If that agent only has the address of a failed member, remove the member with `tribune \
-    force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it.";
+    force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it. \
+    If it has left this cluster for a restored one, also run `tribune join` there, with its recovery token.";
+
+const RETURN_ADVICE: &str = "This agent has left that cluster for one that has restored a backup, and does not return by \
+    itself. To move it back, run `tribune join` here with the addresses of those servers, and with the token in \
+    recovery.token.";
+
+/// How many addresses beyond the pool are asked for a leader.
+const UNLISTED_MAX: usize = 16;
 
 /// How many former clusters are remembered.
 const FORMER_MAX: usize = 16;
 
 const CLUSTER: &str = "identity/cluster";
 const GENERATION: &str = "identity/generation";
+const DECLINED: &str = "identity/declined-recovery";
 const SERVERS: &str = "identity/servers";
 const TOLD: &str = "identity/join-addresses";
 const RIVAL: &str = "identity/other-cluster";

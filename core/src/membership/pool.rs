@@ -14,19 +14,19 @@ use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
 use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
-use tribune_base::id::{ClusterId, NodeId};
+use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{
     EventError, ExchangeId, Identity, JoinError, Member, MemberEvent, Output as PoolOutput, Pool,
     Query, Sighting, Status, UserEvent,
 };
-use tribune_state::{Format, Snapshot};
+use tribune_state::Snapshot;
 
+use super::ServerTags;
 use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
 use crate::config::Encryption;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::identity::generation::RECOVERIES_TAG;
 use crate::output::Output;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
@@ -573,55 +573,6 @@ fn shown_tags(member: &Member) -> BTreeMap<String, String> {
 
 fn shared(tags: &BTreeMap<String, String>) -> BTreeMap<Arc<str>, Arc<str>> {
     tags.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect()
-}
-
-/// What a server announces in its member tags.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct ServerTags {
-    /// The address for calls from other agents, as `host:port`.
-    pub(crate) address: String,
-    /// The port of `address`.
-    pub(crate) port: u16,
-    /// The release.
-    pub(crate) version: String,
-    /// The newest format that the server supports.
-    pub(crate) format: Format,
-    /// How many servers bootstrap a cluster together.
-    pub(crate) expect: u64,
-    /// Whether the server has no log.
-    pub(crate) fresh: bool,
-    /// Whether the server is leaving the cluster.
-    pub(crate) leaving: bool,
-    /// The cluster of the server.
-    pub(crate) cluster: Option<ClusterId>,
-    /// The first id of that cluster. Earlier releases do not announce it.
-    pub(crate) origin: Option<ClusterId>,
-    /// The number of recoveries that have led to `cluster`, once the log of the server has them.
-    pub(crate) recoveries: Option<usize>,
-}
-
-impl ServerTags {
-    /// Reads the tags of a member. `None`: it is a client agent.
-    pub(crate) fn of(member: &Member) -> Option<Self> {
-        let tag = |name: &str| member.tags.get(name).map(|it| &**it);
-        if tag("role") != Some("consul") {
-            return None;
-        }
-        let port: u16 = tag("port")?.parse().ok()?;
-        let build = tag("build").unwrap_or_default();
-        Some(Self {
-            address: SocketAddr::new(member.addr.ip(), port).to_string(),
-            port,
-            version: build.split(':').next().unwrap_or_default().to_owned(),
-            format: tag("format").and_then(|it| it.parse().ok()).map_or(Format::FIRST, Format),
-            expect: tag("expect").and_then(|it| it.parse().ok()).unwrap_or_default(),
-            fresh: tag("fresh").is_some(),
-            leaving: tag("leaving").is_some(),
-            origin: member.tags.origin(),
-            recoveries: tag(RECOVERIES_TAG).and_then(|it| it.parse().ok()),
-            cluster: tag("cluster").and_then(|it| it.parse().ok()),
-        })
-    }
 }
 
 /// How long the sender of a keyring query may take to confirm it.

@@ -115,6 +115,10 @@ pub(crate) enum Origin {
     Checkup(Index, Checkup),
     /// The search for a second agent with one id.
     Meeting(Errand),
+    /// This server, which asks the others before its recovery begins.
+    Recovery,
+    /// This client agent, which asks the server at this address whether it has a leader.
+    Succession(SocketAddr),
     /// The leader, which asks an agent that claims the name of a server who it is.
     Namesake,
     /// This server, which asks a member at another address for its disk.
@@ -148,8 +152,6 @@ pub(crate) struct CallResult {
     pub(crate) result: Result<Reply, RpcError>,
     /// Whether the call is a read that has failed only because its server or its connection was too slow.
     pub(crate) was_slow: bool,
-    /// The address of the server, if its reply shows that its cluster has a leader.
-    pub(crate) served_by: Option<Arc<str>>,
 }
 
 impl Calls {
@@ -437,14 +439,13 @@ impl Calls {
 
     fn finish(&mut self, pending: PendingCall, result: Result<Reply, RpcError>) {
         let was_slow = result == Err(RpcError::DeadlineExceeded) && pending.is_slow_read();
-        let PendingCall { call, origin, target, sent_to, .. } = pending;
-        let served_by = sent_to.map(|it| it.1).filter(|_| result.as_ref().is_ok_and(shows_leader));
+        let PendingCall { call, origin, target, .. } = pending;
         // For a repeatable call, it does not matter whether an attempt was executed.
         let simplify = |it: RpcError| {
             if it.maybe_executed() && call.is_repeatable() { RpcError::Unsent } else { it }
         };
         let result = result.map_err(simplify);
-        self.results.push_back(CallResult { origin, target, result, was_slow, served_by });
+        self.results.push_back(CallResult { origin, target, result, was_slow });
     }
 
     fn remove(&mut self, id: CallId) -> Option<Box<PendingCall>> {
@@ -463,14 +464,6 @@ pub(crate) const CUT_OFF_MAX: Duration = Duration::from_millis(400);
 /// Whether a server says in its answer that it may be cut off from the others.
 fn lags(reply: &Reply) -> bool {
     matches!(reply, Reply::Response(it) if it.meta.is_some_and(|it| LAG_MAX < it.last_contact))
-}
-
-/// Whether a reply acknowledges a write, or comes from a server that knows a leader.
-fn shows_leader(reply: &Reply) -> bool {
-    if let Reply::Response(it) = reply {
-        return it.committed.is_some() || it.meta.is_some_and(|it| it.known_leader);
-    }
-    matches!(reply, Reply::Committed(all) if all.iter().any(Result::is_ok))
 }
 
 /// The best server for a call that is not among those `tried`, and its address.
@@ -551,6 +544,8 @@ impl Origin {
             | Self::Claim(_)
             | Self::Checkup(..)
             | Self::Meeting(_)
+            | Self::Recovery
+            | Self::Succession(_)
             | Self::Namesake
             | Self::Move(..)
             | Self::Comparison(..)

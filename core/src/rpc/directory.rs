@@ -42,6 +42,8 @@ pub(crate) struct ServerDirectory {
     /// By datacenter, an id of the cluster that gets requests. In another datacenter, that stays the same as
     /// long as one of its servers answers.
     origins: Origins,
+    /// By other datacenter, the generation of that cluster to prefer. A recovery may have split it.
+    generations: BTreeMap<Arc<str>, RemoteGeneration>,
     /// How many calls have failed. Later failures come later in the order.
     failures: u64,
     /// Whether a join has failed while the servers were silent, and nothing was heard of a server since.
@@ -52,6 +54,14 @@ pub(crate) struct ServerDirectory {
     coordinates: Arc<Coordinates>,
     /// Changes with `coordinates`.
     coordinates_version: u64,
+}
+
+/// The generation of a server, as the WAN pool shows it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct RemoteGeneration {
+    origin: ClusterId,
+    recoveries: usize,
+    recovered_as: Option<ClusterId>,
 }
 
 /// One server.
@@ -88,6 +98,15 @@ impl KnownServer {
         &self.tags
     }
 
+    fn generation(&self) -> Option<RemoteGeneration> {
+        let ServerTags { origin, recoveries, recovered_as, .. } = self.tags;
+        Some(RemoteGeneration {
+            origin: origin?,
+            recoveries: recoveries.unwrap_or(0),
+            recovered_as,
+        })
+    }
+
     fn is_at(&self, datacenter: &str, address: &str) -> bool {
         *self.datacenter == *datacenter && *self.address == *address
     }
@@ -119,6 +138,7 @@ impl ServerDirectory {
             voters: Arc::default(),
             configured: None,
             origins: BTreeMap::new(),
+            generations: BTreeMap::new(),
             failures: 0,
             is_shut_out: false,
             rebalance_at: next_rebalance(now, rng),
@@ -262,6 +282,30 @@ impl ServerDirectory {
                 *known = origin;
             }
         }
+        self.choose_generations();
+    }
+
+    /// Like a client agent, this server stays with a generation while that answers, and never goes back to an earlier one.
+    fn choose_generations(&mut self) {
+        let mut working = Vec::new();
+        for server in self.servers.values().filter(|it| it.datacenter != self.datacenter) {
+            if server.is_alive()
+                && !server.is_silent
+                && server.tags.halt.is_none()
+                && let Some(generation) = server.generation()
+                && self.origins.get(&server.datacenter) == Some(&generation.origin)
+            {
+                working.push((&server.datacenter, generation));
+            }
+        }
+        for &(name, generation) in &working {
+            let used = self.generations.entry(Arc::clone(name)).or_insert(generation);
+            let is_earlier =
+                generation.origin == used.origin && generation.recoveries < used.recoveries;
+            if !is_earlier && !working.contains(&(name, *used)) {
+                *used = generation;
+            }
+        }
     }
 
     /// Stores the cluster of this client agent. Only the servers of this generation and of later ones have had its id.
@@ -355,7 +399,10 @@ impl ServerDirectory {
             let is_foreign = self.origins.get(datacenter).is_some_and(|own| {
                 it.tags.origin.is_some_and(|it| it != *own) && it.tags.cluster != Some(*own)
             });
-            (is_foreign, it.penalty(now), it.tags.fresh, distance, it.tie_breaker)
+            let generations = self.generations.get(datacenter).zip(it.generation());
+            let is_other_generation = generations.is_some_and(|(used, it)| *used != it);
+            let kind = (is_foreign, it.tags.halt.is_some(), is_other_generation);
+            (kind, it.penalty(now), it.tags.fresh, it.tags.lagging, distance, it.tie_breaker)
         };
         let same_cluster = |it: &KnownServer| {
             it.tags.cluster.zip(self.configured).is_none_or(|(theirs, own)| theirs == own)

@@ -73,7 +73,7 @@ pub enum Kinship {
     Twin,
     /// It belongs to another cluster.
     Stranger,
-    /// It names no cluster.
+    /// It names no cluster, or a recovery that the caller has not followed.
     Newcomer,
     /// It may execute the caller's requests.
     Own,
@@ -94,6 +94,15 @@ impl Kinship {
             Self::Stranger
         }
     }
+
+    /// The same in the caller's own datacenter. A recovery may lack the writes of a client agent, which therefore decides
+    /// whether to follow it.
+    #[doc(hidden)]
+    pub fn in_own_datacenter(expected: &Origins, datacenter: &str, clusters: &[ClusterId]) -> Self {
+        let kinship = Self::of(expected, datacenter, clusters);
+        let is_current = expected.get(datacenter).is_none_or(|it| clusters.last() == Some(it));
+        if is_current || bug!(I19) { kinship } else { kinship.min(Self::Newcomer) }
+    }
 }
 
 impl Call {
@@ -106,9 +115,9 @@ impl Call {
             self,
             Self::Forward(Forward { request: Request::Report | Request::ReportFor(_), .. })
         );
-        if is_report {
+        if is_report || matches!(self, Self::ReadNode(_, None)) {
             Kinship::Newcomer
-        } else if matches!(self, Self::Exchange { .. }) {
+        } else if matches!(self, Self::Exchange { .. } | Self::Identify) {
             Kinship::Stranger
         } else {
             Kinship::Own

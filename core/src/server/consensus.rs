@@ -197,6 +197,12 @@ impl Consensus {
         self.freshness().satisfies(now, Consistency::Default, None)
     }
 
+    /// Whether this server leads or follows, and a quorum has recently confirmed that leader.
+    pub(crate) fn has_leader(&self, now: Instant) -> bool {
+        let age_max = self.raft.config().election_timeout;
+        self.raft.leader().is_some() && self.freshness().age(now).is_some_and(|it| it <= age_max)
+    }
+
     /// Appends an entry to the log, with the current time. Also returns its length.
     pub(crate) fn propose(
         &mut self,

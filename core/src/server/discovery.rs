@@ -6,6 +6,8 @@
 
 use std::net::SocketAddr;
 
+use tribune_api::operator::UNSETTLED_VOTE_TAG;
+use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Member;
@@ -14,7 +16,9 @@ use tribune_state::Format;
 use super::consensus::Consensus;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::identity::generation::RECOVERIES_TAG;
+use crate::membership::server_tags::{
+    CONTESTED_TAG, HALTED_TAG, LAGGING_TAG, RECOVERED_AS_TAG, RECOVERIES_TAG, SURVIVED_TAG,
+};
 use crate::membership::{Membership, ServerTags};
 use crate::rpc::directory::KnownServer;
 
@@ -28,6 +32,18 @@ pub(super) struct Discovery {
     announced: Announced,
     /// The entry with the Raft configuration that the pool knows.
     shared: Option<Index>,
+    /// Whether this process has been a member without a vote, and has had no [settled](is_vote_settled) one since.
+    is_new_voter: bool,
+}
+
+/// What other components have to announce. The fields are those of [`ServerTags`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Condition {
+    pub(super) leaving: bool,
+    pub(super) lagging: bool,
+    pub(super) halt: Option<&'static str>,
+    pub(super) survived_at: Option<Index>,
+    pub(super) contested: Option<ClusterId>,
 }
 
 /// The member tags that change while a server runs.
@@ -37,7 +53,8 @@ struct Announced {
     repairs: bool,
     origin: Option<ClusterId>,
     acl: Option<&'static str>,
-    leaving: bool,
+    condition: Condition,
+    unsettled_vote: bool,
     cluster: Option<ClusterId>,
     recoveries: Option<usize>,
     formats: [Format; 2],
@@ -45,7 +62,13 @@ struct Announced {
 
 impl Discovery {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now, joined_at: None, announced: Announced::default(), shared: None }
+        Self {
+            next: now,
+            joined_at: None,
+            announced: Announced::default(),
+            shared: None,
+            is_new_voter: false,
+        }
     }
 
     pub(super) const fn poll_timeout(&self) -> Instant {
@@ -98,13 +121,18 @@ impl Discovery {
         true
     }
 
-    /// Announces in the member tags what has changed about this server. `leaving`: it leaves permanently.
+    /// The Raft configuration has changed without a new entry.
+    pub(super) const fn forget_configuration(&mut self) {
+        self.shared = None;
+    }
+
+    /// Announces in the member tags what has changed about this server.
     pub(super) fn announce(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
         consensus: &Consensus,
-        leaving: bool,
+        condition: Condition,
     ) {
         let (raft, all) = (consensus.raft(), consensus.raft().configuration());
         cx.origin = all.clusters.first().copied();
@@ -112,32 +140,35 @@ impl Discovery {
         let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
         let formats = cx.formats.tags().map(|it| it.1);
         let recoveries = consensus.recoveries().filter(|_| !raft.is_recovering());
-        let announced =
-            Announced { fresh, repairs, origin, acl, leaving, cluster, recoveries, formats };
+        self.is_new_voter |= all.non_voters.contains_key(&raft.id());
+        let mut unsettled_vote = self.is_new_voter && all.is_voter(raft.id());
+        if unsettled_vote && is_vote_settled(cx, consensus) {
+            (self.is_new_voter, unsettled_vote) = (false, false);
+        }
+        let announced = Announced {
+            fresh,
+            repairs,
+            origin,
+            acl,
+            condition,
+            unsettled_vote,
+            cluster,
+            recoveries,
+            formats,
+        };
         if announced == self.announced {
             return;
         }
-        let mut tags = cx.tags();
-        if (formats, origin) != (self.announced.formats, self.announced.origin) {
+        let before = std::mem::replace(&mut self.announced, announced);
+        if (formats, origin, announced.wan_tags())
+            != (before.formats, before.origin, before.wan_tags())
+        {
+            let mut tags = cx.tags();
+            tags.extend(announced.wan_tags());
             membership.set_wan_tags(cx.now(), &tags);
         }
-        self.announced = announced;
-        let mut tag = |name: &str, value: String| tags.insert(name.to_owned(), value);
-        if fresh {
-            tag("fresh", "1".to_owned());
-        }
-        if repairs {
-            tag(REPAIR_TAG, "1".to_owned());
-        }
-        if leaving {
-            tag("leaving", "1".to_owned());
-        }
-        if let Some(cluster) = cluster {
-            tag("cluster", cluster.to_string());
-        }
-        if let Some(recoveries) = recoveries {
-            tag(RECOVERIES_TAG, recoveries.to_string());
-        }
+        let mut tags = cx.tags();
+        tags.extend(announced.lan_tags());
         membership.set_tags(cx.now(), &tags);
     }
 
@@ -160,6 +191,52 @@ impl Discovery {
         cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
         true
     }
+}
+
+impl Announced {
+    fn lan_tags(&self) -> Vec<(String, String)> {
+        let Condition { leaving, lagging, halt, survived_at, contested } = self.condition;
+        let flag = |is_set: bool| is_set.then(|| "1".to_owned());
+        present([
+            ("fresh", flag(self.fresh)),
+            (REPAIR_TAG, flag(self.repairs)),
+            ("leaving", flag(leaving)),
+            (LAGGING_TAG, flag(lagging)),
+            (UNSETTLED_VOTE_TAG, flag(self.unsettled_vote)),
+            (HALTED_TAG, halt.map(str::to_owned)),
+            ("cluster", self.cluster.map(|it| it.to_string())),
+            (RECOVERIES_TAG, self.recoveries.map(|it| it.to_string())),
+            (SURVIVED_TAG, survived_at.map(|it| it.to_string())),
+            (CONTESTED_TAG, contested.map(|it| it.to_string())),
+        ])
+    }
+
+    fn wan_tags(&self) -> Vec<(String, String)> {
+        let recoveries = self.recoveries.filter(|it| *it != 0);
+        present([
+            (HALTED_TAG, self.condition.halt.map(str::to_owned)),
+            (RECOVERIES_TAG, recoveries.map(|it| it.to_string())),
+            (RECOVERED_AS_TAG, recoveries.and(self.cluster).map(|it| it.to_string())),
+        ])
+    }
+}
+
+/// The tags that have a value.
+fn present<const N: usize>(tags: [(&str, Option<String>); N]) -> Vec<(String, String)> {
+    tags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+}
+
+/// Whether the vote of this server is committed, and no dead voter takes the reserve that it brings. Two voters have
+/// none in any case.
+fn is_vote_settled(cx: &Cx, consensus: &Consensus) -> bool {
+    let raft = consensus.raft();
+    let works = |id: &&ServerId| {
+        **id == raft.id()
+            || cx.directory.get(**id).is_some_and(|it| it.is_alive() && it.tags().halt.is_none())
+    };
+    let voters = &raft.configuration().voters;
+    let (working, quorum) = (voters.keys().filter(works).count(), voters.len() / 2 + 1);
+    raft.is_configuration_settled() && (quorum < working || working < 3 || bug!(I25))
 }
 
 /// The addresses of the servers that do not answer this leader, or of all known ones if several elections have

@@ -9,20 +9,22 @@ use std::fmt;
 use std::str::FromStr;
 
 use tribune_api::diagnosis::{Finding, Severity};
-use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, LogId, Term};
 
 use super::consensus::Consensus;
+use super::generations::entries_beyond_recovery;
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::identity::files::{Damaged, Files, parse, text, words};
 use crate::local::LocalSync;
-use crate::rpc::directory::KnownServer;
+use crate::membership::server_tags::ABANDONED;
 
 /// Whether this server has halted, and what its files say.
 #[derive(Debug)]
 pub(super) struct Halt {
     halted: Option<Halted>,
+    /// What the file says while a recovery may still be cancelled.
+    suspended: Option<Halted>,
     committed: Option<LogId>,
     compacted_terms: Vec<LogId>,
 }
@@ -36,6 +38,8 @@ pub(super) enum Reason {
     State,
     /// A recovery has left it out.
     Superseded,
+    /// An operator has given up its generation.
+    Abandoned,
 }
 
 /// The reason holds while the server has this cluster id. So a recovery ends it.
@@ -64,15 +68,27 @@ impl Halt {
             raft.assume_committed(committed.unwrap_or_default());
             raft.assume_compacted_terms(compacted_terms.clone());
         });
-        let mut this = Self { halted: None, committed, compacted_terms };
-        if let Some(halted @ Halted(_, cluster)) = files.value(cx, HALTED) {
-            if Some(cluster) == consensus.cluster() && !consensus.raft().is_recovering() {
-                this.begin(cx, consensus, halted);
-            } else {
-                local.save(cx.now(), vec![(HALTED, None)]);
-            }
+        let suspended = files.value(cx, HALTED);
+        let mut this = Self { halted: None, suspended, committed, compacted_terms };
+        if !consensus.raft().is_recovering() {
+            this.apply_file(cx, consensus, local);
         }
         this
+    }
+
+    /// Halts as the file says, or removes it after a recovery. Call this once it is known whether one begins.
+    pub(super) fn apply_file(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) {
+        let Some(halted @ Halted(_, cluster)) = self.suspended.take() else { return };
+        if Some(cluster) == consensus.cluster() && !consensus.raft().is_recovering() {
+            self.begin(cx, consensus, halted);
+        } else {
+            local.save(cx.now(), vec![(HALTED, None)]);
+        }
     }
 
     /// Halts this server, unless it has.
@@ -92,7 +108,7 @@ impl Halt {
     fn begin(&mut self, cx: &mut Cx, consensus: &mut Consensus, halted: Halted) {
         self.halted = Some(halted);
         consensus.update(cx, |raft, now| raft.halt(now));
-        cx.event(Event::Found(Box::new(halted.0.finding(&cx.config().name))));
+        cx.event(Event::Found(Box::new(halted.0.finding(cx, consensus))));
     }
 
     /// Follows Raft after a message: it may have found a contradiction, or a leader may have admitted this server.
@@ -107,27 +123,22 @@ impl Halt {
                 self.halt(cx, consensus, local, Reason::Log);
             }
             Some(Halted(Reason::Superseded, cluster)) if Some(cluster) != consensus.cluster() => {
-                self.halted = None;
-                consensus.update(cx, |raft, now| raft.resume(now));
-                local.save(cx.now(), vec![(HALTED, None)]);
+                self.end_supersession(cx, consensus, local);
             }
             Some(_) | None => {}
         }
     }
 
-    /// Halts this server if it knows one of a later generation.
-    pub(super) fn compare_generations(
+    /// Resumes this server, if only a recovery has halted it.
+    pub(super) fn end_supersession(
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
         local: &mut LocalSync,
     ) {
-        let Some(own) = consensus.recoveries() else { return };
-        let is_later = |server: &KnownServer| {
-            server.tags().origin == cx.origin && server.tags().recoveries.is_some_and(|it| own < it)
-        };
-        if cx.directory.own_servers().any(|it| is_later(it.1)) && !bug!(I14) {
-            self.halt(cx, consensus, local, Reason::Superseded);
+        if self.halted.take_if(|it| it.0 == Reason::Superseded).is_some() {
+            consensus.update(cx, |raft, now| raft.resume(now));
+            local.save(cx.now(), vec![(HALTED, None)]);
         }
     }
 
@@ -151,26 +162,37 @@ impl Halt {
         }
     }
 
-    pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
-        self.halted.map(|it| it.0.finding(&cx.config().name))
+    pub(super) fn finding(&self, cx: &Cx, consensus: &Consensus) -> Option<Finding> {
+        self.halted.map(|it| it.0.finding(cx, consensus))
+    }
+
+    /// The reason, for the member tags.
+    pub(super) fn tag(&self) -> Option<&'static str> {
+        self.halted.map(|it| it.0.name())
     }
 }
 
 impl Reason {
-    const NAMES: [(Self, &str); 3] = [
-        (Self::Log, "log-differs"),
-        (Self::State, "state-differs"),
-        (Self::Superseded, "superseded"),
-    ];
+    const ALL: [Self; 4] = [Self::Log, Self::State, Self::Superseded, Self::Abandoned];
 
-    fn finding(self, node: &str) -> Finding {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Log => "log-differs",
+            Self::State => "state-differs",
+            Self::Superseded => "superseded",
+            Self::Abandoned => ABANDONED,
+        }
+    }
+
+    fn finding(self, cx: &Cx, consensus: &Consensus) -> Finding {
+        let node = &cx.config().name;
         let (kind, cause, advice) = match self {
             Self::Log => (
                 "server_diverged",
                 "it has committed entries that the leader lacks. Most servers have lost data, and it may have the \
                  last copy of acknowledged writes",
-                "Copy its data directory first. To keep its data, recover from it with raft/peers.json, and replace \
-                 the other servers. To keep theirs, start it with an empty data directory.",
+                "Copy its data directory first. To keep its data, save a backup of the other servers, stop them, and \
+                 recover from it with raft/peers.json. To keep theirs, start it with an empty data directory.",
             ),
             Self::State => (
                 "server_diverged",
@@ -185,16 +207,32 @@ impl Reason {
                 "Stop it, and move its data directory aside: it may have writes that the recovery has lost. With an \
                  empty one, it joins as a new server.",
             ),
+            Self::Abandoned => (
+                "server_superseded",
+                "an operator has abandoned its side of a split cluster",
+                "If the other side has a leader, stop it, and move its data directory aside: it has the last copy of \
+                 the writes of its side. With an empty one, it joins as a new server. If both sides were abandoned, \
+                 recover the one to keep with raft/peers.json.",
+            ),
         };
-        let problem = format!("{node} does not vote or answer, because {cause}.");
-        Severity::Critical.finding(kind, node, problem, advice)
+        let mut problem = format!("{node} does not vote or answer, because {cause}.");
+        let mut advice = advice.to_owned();
+        if let (Self::Superseded, Some(count @ 1..)) =
+            (self, entries_beyond_recovery(cx, consensus))
+        {
+            problem += &format!(
+                " It has newer data: its log had {count} more entries than the recovered one."
+            );
+            advice += " To keep its data instead, start most of the former servers, and run `tribune operator raft \
+                       abandon FILE` at a recovered one.";
+        }
+        Severity::Critical.finding(kind, node, problem, &advice)
     }
 }
 
 impl fmt::Display for Halted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (_, name) = Reason::NAMES.iter().find(|it| it.0 == self.0).ok_or(fmt::Error)?;
-        write!(f, "{name} {}", self.1)
+        write!(f, "{} {}", self.0.name(), self.1)
     }
 }
 
@@ -203,8 +241,8 @@ impl FromStr for Halted {
 
     fn from_str(line: &str) -> Result<Self, Damaged> {
         let [name, cluster] = words(line)?;
-        let (reason, _) = Reason::NAMES.iter().find(|it| it.1 == name).ok_or(Damaged)?;
-        Ok(Self(*reason, parse(cluster)?))
+        let reason = Reason::ALL.into_iter().find(|it| it.name() == name).ok_or(Damaged)?;
+        Ok(Self(reason, parse(cluster)?))
     }
 }
 

@@ -5,9 +5,11 @@ use tribune_base::time::Instant;
 
 use super::Server;
 use super::comparison::{HashJob, HashRequest, StateHash};
+use super::generations::Verdict;
 use super::halt::Reason;
 use crate::cx::Cx;
 use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
+use crate::identity::recovery_check::ClusterView;
 use crate::local::LocalSync;
 use crate::rpc::{IncomingId, Reply, RpcError};
 
@@ -30,6 +32,37 @@ impl Server {
     /// Whether this server has no leader, and its periodic check is due.
     pub(crate) fn looks_for_leader(&self, now: Instant) -> bool {
         self.discovery.is_due(now) && self.raft().leader().is_none() && !self.raft().is_halted()
+    }
+
+    /// What this server tells another one that is about to begin a recovery.
+    pub(crate) fn cluster_view(&self, cx: &Cx) -> Option<ClusterView> {
+        let cluster = self.consensus.cluster()?;
+        let voters = self.raft().configuration().voters.keys().copied().collect();
+        let (has_leader, has_halted) =
+            (self.consensus.has_leader(cx.now()), self.raft().is_halted());
+        Some(ClusterView { cluster, has_leader, voters, has_halted })
+    }
+
+    /// No other server has objected to the recovery of this one.
+    pub(crate) fn begin_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        self.generations.on_recovery(cx, &self.consensus, local);
+        self.halt.apply_file(cx, &mut self.consensus, local);
+    }
+
+    /// Goes on as if this server had started without `peers.json`.
+    pub(crate) fn cancel_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        self.consensus.update(cx, |raft, now| raft.cancel_recovery(now));
+        self.discovery.forget_configuration();
+        self.halt.apply_file(cx, &mut self.consensus, local);
+    }
+
+    /// Halts or resumes this server, as the generations of the others require.
+    pub(super) fn compare_generations(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        match self.generations.review(cx, &self.consensus, local) {
+            Some(Verdict::Halt(reason)) => self.halt.halt(cx, &mut self.consensus, local, reason),
+            Some(Verdict::Resume) => self.halt.end_supersession(cx, &mut self.consensus, local),
+            None => {}
+        }
     }
 
     /// A part of the periodic check.

@@ -9,12 +9,12 @@ use tribune_base::secret::Digest;
 use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Server;
-use super::discovery::{self, Discovery};
+use super::discovery::{self, Condition, Discovery};
 use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
 use super::moves;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::identity::generation::{incomplete_recovery, separate_recoveries};
+use crate::identity::generation::{contested_recovery, incomplete_recovery, separate_recoveries};
 use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
@@ -30,7 +30,14 @@ impl Server {
             cx.event(Event::Format(event));
         }
         self.is_review_due |= self.discovery.share_configuration(cx, membership, &self.consensus);
-        self.discovery.announce(cx, membership, &self.consensus, is_leaving);
+        let condition = Condition {
+            leaving: is_leaving,
+            lagging: self.writes.is_lagging(cx.now(), &self.replica),
+            halt: self.halt.tag(),
+            survived_at: self.generations.survived_at(self.consensus.cluster()),
+            contested: self.generations.contested().last().copied(),
+        };
+        self.discovery.announce(cx, membership, &self.consensus, condition);
     }
 
     /// Whether this server should join the pool again: it has no cluster yet, or a member of its Raft
@@ -126,7 +133,7 @@ impl Server {
     ) -> bool {
         let is_due = std::mem::take(&mut self.is_review_due);
         if is_due {
-            self.halt.compare_generations(cx, &mut self.consensus, local);
+            self.compare_generations(cx, local);
             self.moves.check(cx, self.consensus.raft());
             self.bootstrap.look_for_logs(cx, membership, &self.consensus);
             self.bootstrap.propose(cx, &mut self.consensus);
@@ -157,8 +164,11 @@ impl Server {
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
         let mut findings = self.moves.findings(cx);
         findings.extend(self.recovery_finding(cx, membership));
-        findings
-            .extend(self.halt.finding(cx).or_else(|| self.contact.finding(cx, &self.consensus)));
+        findings.extend(
+            self.halt
+                .finding(cx, &self.consensus)
+                .or_else(|| self.contact.finding(cx, &self.consensus)),
+        );
         findings.extend(self.bootstrap.finding(cx));
         findings.extend(self.comparisons.finding(cx));
         if let Some(leadership) = &self.leadership {
@@ -170,8 +180,10 @@ impl Server {
 
     /// That a server is alive which refuses the calls of this one because of a recovery. Only gossip shows that.
     fn recovery_finding(&self, cx: &Cx, membership: &Membership) -> Option<Finding> {
-        let (own, recoveries) =
-            (&self.raft().configuration().clusters, self.consensus.recoveries()?);
+        let (own, recoveries) = (
+            &self.raft().configuration().clusters,
+            self.consensus.recoveries().filter(|_| !self.raft().is_halted())?,
+        );
         let (node, is_recovering) = (&cx.config().name, self.raft().is_recovering());
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
             let Some(tags) = ServerTags::of(member).filter(|it| it.origin == cx.origin) else {
@@ -179,6 +191,20 @@ impl Server {
             };
             if is_recovering && self.consensus.is_behind_recovery(member.id.into(), &tags) {
                 return Some(incomplete_recovery(node, &member.name));
+            }
+            if tags.halt.is_some() {
+                continue;
+            }
+            if tags
+                .cluster
+                .is_some_and(|it| self.generations.contested().contains(&it) && !own.contains(&it))
+            {
+                return Some(contested_recovery(&member.name, node));
+            }
+            if tags.contested.is_some_and(|it| own.contains(&it))
+                && tags.cluster != own.last().copied()
+            {
+                return Some(contested_recovery(node, &member.name));
             }
             // Its cluster is neither an earlier nor a later generation of this one.
             if tags.cluster.is_some_and(|it| !own.contains(&it))

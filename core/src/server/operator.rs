@@ -104,6 +104,13 @@ impl Server {
                     None => cx.fail(id, name.unknown()),
                 };
             }
+            OperatorCall::Abandon => {
+                if !self.generations.abandon(cx, &self.consensus) {
+                    return cx.fail(id, NOT_SPLIT);
+                }
+                self.is_review_due = true;
+                return cx.reply(id, Response::empty(200));
+            }
             OperatorCall::TransferLeader { to } => return self.transfer(cx, id, to, pretty),
         };
         cx.reply(id, Reply::Operator { reply, pretty });
@@ -399,6 +406,10 @@ fn wall_at(cx: &Cx, at: Instant) -> WallTime {
 
 const NO_QUORUM: Error = Error::Membership(
     "too few of the other servers answer, so they would have no quorum; start or remove the failed ones first",
+);
+
+const NOT_SPLIT: Error = Error::Membership(
+    "the leader sees no server of another recovery that could take over, so nothing is abandoned",
 );
 
 /// How long before its deadline a removal is refused. A call that reaches its deadline would not learn the reason.

@@ -45,6 +45,8 @@ pub(crate) struct Writes {
     /// The results of other entries that the leader has committed, oldest first. Each waits until this server has
     /// applied the entry, or until its time, so that its client finds the write in a stale read here.
     held: VecDeque<(Instant, Proposer, Committed)>,
+    /// The last entry whose result has waited in vain, and until when.
+    overdue: Option<(Index, Instant)>,
     /// The entries that other agents have sent.
     incoming: IncomingProposals,
     /// The results of [`commit_lock`](Self::commit_lock).
@@ -326,8 +328,17 @@ impl Writes {
         while let Some((_, proposer, committed)) =
             self.held.pop_front_if(|(until, _, it)| it.index <= applied || *until <= now)
         {
+            if applied < committed.index {
+                self.overdue = Some((committed.index, now));
+            }
             self.acknowledge(cx, proposer, committed);
         }
+    }
+
+    /// Whether client agents should prefer other servers, because their writes would wait here.
+    pub(crate) fn is_lagging(&self, now: Instant, replica: &Replica) -> bool {
+        self.overdue
+            .is_some_and(|(index, at)| replica.view().index() < index || now < at + LAGGING_MIN)
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
@@ -652,3 +663,6 @@ fn a_client_agent_may_synchronise_only_the_rows_of_its_own_node() {
     assert_eq!(check(remove("c2")), Err(RpcError::Denied));
     assert_eq!(check(kv::Command::Delete { key: "a".into() }.into()), Err(RpcError::Denied));
 }
+
+/// How long a follower counts as lagging at least, so that client agents do not move back and forth.
+const LAGGING_MIN: Duration = Duration::from_secs(30);

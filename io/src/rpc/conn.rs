@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 use tribune_base::id_map::IdMap;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Group, Kinship, Peer, Reply, Role, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcError};
 
 use super::alarm::Alarm;
 use super::codec;
@@ -430,9 +430,7 @@ impl<N: Net> Conn<N> {
     fn fill(&mut self, outgoing: &mut BytesMut, remote: &Remote) -> Option<bool> {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
         let mut filled = None;
-        let (origins, theirs) = (self.rpc.0.own_preamble.origins.load(), &remote.preamble);
-        let kinship =
-            Kinship::of(&origins, &theirs.datacenter, &theirs.clusters).min(remote.kinship);
+        let kinship = self.rpc.0.own_preamble.kinship(&remote.preamble).min(remote.kinship);
         self.take_queued();
         while outgoing.is_empty() || outgoing.len() < limits.write_len_max {
             let Some(mut queued) = self.waiting.pop() else { break };

@@ -10,7 +10,7 @@ use rustls::InvalidMessage;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::{ClusterId, ServerId};
-use tribune_core::rpc::Origins;
+use tribune_core::rpc::{Kinship, Origins};
 
 use super::frame::{self, FrameError};
 use crate::tls::IdentityError;
@@ -64,6 +64,16 @@ impl OwnPreamble {
         let mut known = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != clusters {
             *known = clusters.to_vec();
+        }
+    }
+
+    /// How the agent with this preamble is related to the clusters that this one expects.
+    pub(super) fn kinship(&self, theirs: &Preamble) -> Kinship {
+        let expected = self.origins.load();
+        if theirs.datacenter == self.preamble.datacenter {
+            Kinship::in_own_datacenter(&expected, &theirs.datacenter, &theirs.clusters)
+        } else {
+            Kinship::of(&expected, &theirs.datacenter, &theirs.clusters)
         }
     }
 

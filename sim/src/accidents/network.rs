@@ -257,7 +257,7 @@ impl Network {
             } else if let Some(job) = process.agent.poll_job() {
                 match job {
                     Job::Hash(job) => {
-                        process.agent.handle_shell(now, ShellInput::Hashed(job.run()))
+                        process.agent.handle_shell(now, ShellInput::Hashed(job.run()));
                     }
                     Job::SaveCache(_) => unreachable!("no agent saves its cache"),
                 }
@@ -417,7 +417,7 @@ impl Network {
         {
             return Some(Kinship::Stranger);
         }
-        Some(Kinship::of(caller.origins(), DATACENTER, theirs))
+        Some(Kinship::in_own_datacenter(caller.origins(), DATACENTER, theirs))
     }
 
     fn is_linked(&self, from: usize, to: usize) -> bool {

@@ -126,6 +126,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("operator raft remove-peer", "-id=a"),
     ("rtt", "n1 n2"),
     ("services deregister", "-id=web"),
+    ("operator raft abandon", "abandoned.snap"),
     ("services register", "-name=web"),
     ("services show", "web"),
     ("snapshot restore", "backup.snap"),

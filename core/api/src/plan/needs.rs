@@ -169,7 +169,7 @@ impl OperatorCall {
             | Self::Page(_) => {
                 needs.read(Resource::Operator, "");
             }
-            Self::RemovePeer(_) | Self::TransferLeader { .. } => {
+            Self::RemovePeer(_) | Self::TransferLeader { .. } | Self::Abandon => {
                 needs.write(Resource::Operator, "");
             }
             Self::Session(_) => needs.all_below(Resource::Session, b"", Access::Read),

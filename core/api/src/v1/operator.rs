@@ -33,6 +33,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Delete.at("/v1/operator/raft/peer", |ask| call(ask, OperatorCall::RemovePeer(peer(ask)?))),
     Put.at("/v1/operator/raft/transfer-leader", transfer_leader).with(TRANSFER),
     Post.at("/v1/operator/raft/transfer-leader", transfer_leader).with(TRANSFER),
+    Put.at("/v1/operator/raft/abandon", |ask| call(ask, OperatorCall::Abandon)),
     Get.at("/v1/operator/autopilot/configuration", |ask| ask.read(Query::Autopilot)),
     Put.at("/v1/operator/autopilot/configuration", settings::set),
     Get.at("/v1/operator/autopilot/health", |ask| call(ask, OperatorCall::AutopilotHealth)),
@@ -68,6 +69,18 @@ pub(crate) const DEFAULT: Properties =
     Properties { priority: Priority::Essential, ..Properties::DEFAULT };
 const TRANSFER: Properties = Properties { kind: Kind::LeaderTransfer, ..DEFAULT };
 
+/// The member tag of a server that must not get a vote. It is also a key in its [`ServerHealth::meta`].
+#[doc(hidden)]
+pub const READ_REPLICA_TAG: &str = "read_replica";
+
+/// The member tag of a server whose new vote does not yet let the cluster survive the loss of another one.
+#[doc(hidden)]
+pub const UNSETTLED_VOTE_TAG: &str = "unsettled_vote";
+
+/// Why a halted server refuses a request.
+#[doc(hidden)]
+pub const HALTED: &str = "this server has halted, and takes no part in its cluster; `tribune operator diagnose` has the cause and the remedy";
+
 /// A request about the servers, or one that only the leader can answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum OperatorCall {
@@ -95,6 +108,8 @@ pub enum OperatorCall {
     KvReplication,
     /// Collect the data for a page of the web interface.
     Page(Box<LeaderPage>),
+    /// The leader and its followers halt, because another recovery of their cluster is to be kept.
+    Abandon,
 }
 
 /// The reply to an [`OperatorCall`].
@@ -203,7 +218,7 @@ impl OperatorCall {
 
     /// Whether the request changes something, so that it must not be repeated.
     pub const fn changes(&self) -> bool {
-        matches!(self, Self::RemovePeer(_) | Self::TransferLeader { .. })
+        matches!(self, Self::RemovePeer(_) | Self::TransferLeader { .. } | Self::Abandon)
     }
 }
 

@@ -256,7 +256,10 @@ fn operate(call: &OperatorCall) -> Result<OperatorReply, Error> {
         OperatorCall::AutopilotHealth => OperatorReply::Health(health),
         OperatorCall::AutopilotState => OperatorReply::State(health),
         OperatorCall::KvReplication => OperatorReply::KvReplication(Default::default()),
-        OperatorCall::Page(_) | OperatorCall::Session(_) | OperatorCall::RenewSession(_) => {
+        OperatorCall::Page(_)
+        | OperatorCall::Session(_)
+        | OperatorCall::RenewSession(_)
+        | OperatorCall::Abandon => {
             unreachable!()
         }
     })

@@ -1,9 +1,12 @@
 //! `tribune operator raft`: the servers of the Raft configuration.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
 use super::super::format::Format;
+use super::super::snapshot;
 use super::super::target::Target;
 use super::super::terminal::{Failure, Terminal};
 use super::connect;
@@ -11,6 +14,7 @@ use super::connect;
 /// Show and change the servers of the Raft configuration
 #[derive(Debug, Subcommand)]
 pub(crate) enum Raft {
+    Abandon(Abandon),
     ListPeers(ListPeers),
     RemovePeer(RemovePeer),
     TransferLeader(TransferLeader),
@@ -19,10 +23,40 @@ pub(crate) enum Raft {
 impl Raft {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
+            Self::Abandon(command) => command.run(terminal),
             Self::ListPeers(command) => command.run(terminal),
             Self::RemovePeer(command) => command.run(terminal),
             Self::TransferLeader(command) => command.run(terminal),
         }
+    }
+}
+
+/// Give up the agent's side of a cluster that a recovery has split
+///
+/// Saves a backup of that side, and halts its servers. Its client agents go over to the other side.
+#[derive(Args, Debug)]
+pub(crate) struct Abandon {
+    #[command(flatten)]
+    target: Target,
+    /// The file for the backup.
+    file: PathBuf,
+}
+
+impl Abandon {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = connect(&self.target, terminal)?;
+        // The file may be the backup of the other side.
+        if self.file.exists() {
+            return Err(Failure::new(format!(
+                "Error saving snapshot: {} exists",
+                self.file.display()
+            )));
+        }
+        snapshot::save(&client, &self.file, terminal)?;
+        let done = client.put("/v1/operator/raft/abandon", &[], "").and_then(|it| it.ok());
+        done.map_err(|error| format!("Error abandoning the cluster: {error}"))?;
+        terminal.line("The servers of this side halt. Leave them running until their client agents have gone over");
+        Ok(())
     }
 }
 

@@ -56,13 +56,22 @@ impl Save {
         let (path, client) = (path(&self.args)?, connect(&self.target, terminal)?);
         let path = name::with_parts(Path::new(path), &self.append_filename, &client)
             .map_err(|error| format!("Error querying Consul agent: {error}"))?;
-        let save = || file::save(&path, |file| download(&client, file));
-        // After the loss of its server, the agent asks another one.
-        let meta = save().or_else(|it| if it.kind() == BROKEN_OFF { save() } else { Err(it) });
-        let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;
-        terminal.line(format!("Saved and verified snapshot to index {}", meta.index));
-        Ok(())
+        save(&client, &path, terminal)
     }
+}
+
+/// Saves a backup in a file, and says so.
+pub(super) fn save(
+    client: &Client,
+    path: &Path,
+    terminal: &mut Terminal<'_>,
+) -> Result<(), Failure> {
+    let save = || file::save(path, |file| download(client, file));
+    // After the loss of its server, the agent asks another one.
+    let meta = save().or_else(|it| if it.kind() == BROKEN_OFF { save() } else { Err(it) });
+    let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;
+    terminal.line(format!("Saved and verified snapshot to index {}", meta.index));
+    Ok(())
 }
 
 /// Writes a backup to `out`.

@@ -39,6 +39,12 @@ impl World {
             Kinship::Twin
         } else if caller.datacenter == other.datacenter && founded.is_some_and(|it| it.0 != it.1) {
             Kinship::Stranger
+        } else if caller.datacenter == other.datacenter {
+            Kinship::in_own_datacenter(
+                own.origins(),
+                DATACENTERS[other.datacenter],
+                theirs.clusters(),
+            )
         } else {
             Kinship::of(own.origins(), DATACENTERS[other.datacenter], theirs.clusters())
         }

@@ -6,8 +6,8 @@ use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 
 use super::{
-    copy_directory, expect_keys, expect_no_problem, fill, finding, recover_from, restart, start,
-    write_keys,
+    copy_directory, expect_keys, expect_no_problem, failure, fill, finding, has_key, recover_from,
+    recovery_token, replace, restart, start, write_keys,
 };
 
 /// Sets two servers back to disks from before the keys in `lost/`, while the third is frozen or down. They then get the
@@ -59,19 +59,19 @@ fn expect_halt(all: &mut Datacenter, server: usize) -> String {
     });
     restart(&mut all.servers[server]);
     finding(&all.servers[server], "server_diverged");
-    assert_eq!(all.servers[server].get("/v1/kv/config/colour?stale").status, 500);
+    let refusal = all.servers[server].get("/v1/kv/config/colour?stale");
+    assert_eq!(refusal.status, 500);
+    assert!(refusal.text().contains("has halted"), "{}", refusal.text());
+    assert!(all.servers[server].put("/v1/kv/refused", "").text().contains("has halted"));
+    eventually("`ready` names the halt", || {
+        failure(&all.servers[server], &["ready"]).contains("has halted")
+    });
+    eventually("its services are not healthy", || {
+        let passing = all.client.get("/v1/health/service/consul?passing");
+        passing.status == 200 && !passing.text().contains(&format!(r#""Node":"n{}""#, server + 1))
+    });
     assert_eq!(all.client.put("/v1/kv/goes-on", "").status, 200);
     found
-}
-
-/// The remedy that keeps the data of the other servers.
-fn replace(all: &mut Datacenter, server: usize) {
-    all.servers[server].kill();
-    all.wipe(server);
-    all.servers[server].spawn();
-    all.wait_until_ready();
-    all.wait_for_voters(3);
-    expect_no_problem(&all.client);
 }
 
 #[test]
@@ -132,27 +132,29 @@ fn no_snapshot_replaces_the_last_copy_of_writes_on_a_server_that_was_down() {
     fill(&all);
     let third = revert_majority(&mut all, true);
     expect_halt(&mut all, third);
-    assert!(!all.servers[third].log().contains("snapshot installed"));
+    assert!(!all.servers[third].log().contains("snapshot from the leader installed"));
 
-    replace(&mut all, third);
+    replace(&mut all, &[third]);
     expect_keys(&all.servers[third], "later");
 }
 
-#[test]
-#[ignore = "use .ci/run processes"]
-fn a_server_with_one_wrong_value_halts_and_an_empty_disk_restores_it() {
-    // The polynomial of CRC-32. Adding it to some bytes leaves each checksum as it is.
-    const UNNOTICED: [u8; 5] = [0x41, 0x06, 0x71, 0xdb, 0x01];
-    const VALUE: &str = "a value that occurs only once";
+const VALUE: &str = "a value that occurs only once";
 
-    let mut all = start();
-    let server = all.follower();
+/// Writes a key, and waits until it is in the log of this server.
+fn write_value(all: &Datacenter, server: usize) {
     all.client.put("/v1/kv/wrong", VALUE);
     eventually("the server has it", || all.servers[server].get("/v1/kv/wrong?stale").status == 200);
     std::thread::sleep(std::time::Duration::from_secs(1));
-    all.servers[server].kill();
+}
+
+/// Restarts a server with another value in its log.
+fn change_value(server: &mut Agent) {
+    // The polynomial of CRC-32. Adding it to some bytes leaves each checksum as it is.
+    const UNNOTICED: [u8; 5] = [0x41, 0x06, 0x71, 0xdb, 0x01];
+
+    server.kill();
     let mut changed = 0;
-    for file in fs::read_dir(all.servers[server].data().join("raft/wal")).unwrap() {
+    for file in fs::read_dir(server.data().join("raft/wal")).unwrap() {
         let path = file.unwrap().path();
         let mut bytes = fs::read(&path).unwrap();
         if let Some(at) = bytes.windows(VALUE.len()).position(|it| it == VALUE.as_bytes()) {
@@ -162,9 +164,75 @@ fn a_server_with_one_wrong_value_halts_and_an_empty_disk_restores_it() {
         }
     }
     assert_eq!(changed, 1);
-    all.servers[server].spawn();
+    server.spawn();
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_server_with_one_wrong_value_halts_and_an_empty_disk_restores_it() {
+    let mut all = start();
+    let server = all.follower();
+    write_value(&all, server);
+    change_value(&mut all.servers[server]);
     assert!(expect_halt(&mut all, server).contains("another state"));
 
-    replace(&mut all, server);
+    replace(&mut all, &[server]);
     assert_eq!(all.servers[server].get("/v1/kv/wrong?raw&stale").text(), VALUE);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_copy_of_a_wrong_state_does_not_outvote_the_right_one() {
+    let mut all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument(r#"-hcl=raft_snapshot_threshold = 100 raft_snapshot_interval = "100ms" raft_trailing_logs = 5"#);
+        // The leader must not change by itself.
+        it.add_argument("-hcl=performance { raft_multiplier = 3 }");
+    });
+    fill(&all);
+    let (wrong, right, lost) = (0, 1, 2);
+    write_value(&all, wrong);
+    all.servers[lost].kill();
+    change_value(&mut all.servers[wrong]);
+    lead_with(&all, wrong);
+    for _ in 0..12 {
+        write_keys(&all.client, "later");
+    }
+    finding(&all.client, "states_differ");
+
+    all.wipe(lost);
+    all.servers[lost].spawn();
+    all.servers[lost].expect_log("snapshot from the leader installed");
+    eventually("the copy is named", || {
+        finding(&all.client, "states_differ").contains("do not count: n3")
+    });
+    assert_eq!(all.servers[right].get("/v1/kv/wrong?raw&stale").text(), VALUE);
+
+    all.wait_for_voters(3);
+    lead_with(&all, right);
+    for server in [wrong, lost] {
+        all.servers[server].kill();
+        all.wipe(server);
+        all.servers[server].spawn();
+        eventually("the server votes", || {
+            all.servers[server]
+                .cli(&["ready", "-voter", &recovery_token(&all.servers[server])])
+                .status
+                .success()
+        });
+        assert_eq!(all.servers[server].get("/v1/kv/wrong?raw&stale").text(), VALUE);
+    }
+    expect_no_problem(&all.client);
+    assert!(has_key(&all.client));
+}
+
+fn lead_with(all: &Datacenter, server: usize) {
+    let id = fs::read_to_string(all.servers[server].data().join("node-id")).unwrap();
+    eventually("the server leads", || {
+        _ = all.client.try_call(
+            "PUT",
+            &format!("/v1/operator/raft/transfer-leader?id={}", id.trim()),
+            b"",
+        );
+        all.client.get("/v1/status/leader").text().contains(&all.servers[server].server.to_string())
+    });
 }

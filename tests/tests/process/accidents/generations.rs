@@ -5,13 +5,14 @@ use std::fs;
 use tribune_tests::agent::{Agent, eventually};
 
 use super::{
-    FAILED, expect_keys, expect_no_problem, finding, has_key, has_service, peers_file,
-    prepare_lone_server, recover_from, restart, start, start_recovery, status, write_keys,
+    FAILED, abandon, expect_keys, expect_no_problem, failure, finding, has_key, has_service,
+    peers_file, prepare_lone_server, recover_from, recovery_token, replace, restart, start,
+    start_recovery, status, write_keys,
 };
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn lost_servers_that_return_after_a_recovery_get_no_writes_and_halt() {
+fn lost_servers_that_return_after_a_recovery_get_no_writes_until_they_are_abandoned() {
     let mut all = start();
     all.servers[1..].iter_mut().for_each(Agent::kill);
     recover_from(&mut all.servers[0]);
@@ -31,21 +32,13 @@ fn lost_servers_that_return_after_a_recovery_get_no_writes_and_halt() {
 
     all.servers[0].spawn();
     expect_keys(&all.client, "recovered");
+    abandon(&all.servers[1]);
     for lost in &all.servers[1..] {
-        assert!(finding(lost, "server_superseded").contains("move its data directory aside"));
-        lost.expect_log("a recovery has continued the cluster without it");
+        lost.expect_log("an operator has abandoned its side");
     }
     assert_eq!(all.servers[1].get("/v1/kv/config/colour?stale").status, 500);
     eventually("the catalog has the service", || has_service(&all.client));
-
-    for lost in 1..3 {
-        all.servers[lost].kill();
-        all.wipe(lost);
-        all.servers[lost].spawn();
-    }
-    all.wait_until_ready();
-    all.wait_for_voters(3);
-    expect_no_problem(&all.client);
+    replace(&mut all, &[1, 2]);
 }
 
 #[test]
@@ -56,17 +49,19 @@ fn two_separate_recoveries_are_a_split_cluster_until_one_is_given_up() {
     recover_from(&mut all.servers[0]);
     let generation = all.client.data().join("identity/generation");
     eventually("the client agent has followed the first one", || generation.exists());
+    all.servers[0].kill();
     recover_from(&mut all.servers[1]);
+    all.servers[0].spawn();
     for agent in [&all.servers[0], &all.servers[1], &all.client] {
         assert!(finding(agent, "split_cluster").contains("separate recoveries"));
     }
 
     write_keys(&all.servers[1], "second");
+    let (token, address) = (recovery_token(&all.client), all.servers[1].lan.to_string());
+    all.client.wait_until_ready();
+    assert!(failure(&all.client, &["join", &token, &address]).contains("have a leader"));
     all.servers[0].kill();
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
-    let token = all.client.data().join("recovery.token");
-    let (token, address) =
-        (format!("-token-file={}", token.display()), all.servers[1].lan.to_string());
     all.client.run(&["join", &token, &address]);
     expect_keys(&all.client, "second");
     expect_no_problem(&all.client);
@@ -149,6 +144,12 @@ fn a_client_agent_follows_a_planned_move_and_does_not_return() {
     eventually("the new servers have failed", || status(&all.client, "m1") == FAILED);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);
     assert_eq!(all.servers[0].get("/v1/kv/stray").status, 404);
+
+    // The move is called off.
+    assert!(finding(&all.servers[0], "member_refused").contains("tribune join"));
+    all.client.run(&["join", &recovery_token(&all.client), &all.servers[0].lan.to_string()]);
+    all.client.wait_until_ready();
+    assert_eq!(all.client.get("/v1/kv/moved/0").status, 404);
 }
 
 #[test]

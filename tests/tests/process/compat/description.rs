@@ -149,6 +149,7 @@ fn entries(it: &Value) -> impl Iterator<Item = (&String, &Value)> {
 
 /// Endless responses, and operations that need more agents or an issuer of credentials.
 const UNTRIED: &[&str] = &[
+    "abandonCluster",
     "beginOidcLogin",
     "evictNode",
     "finishOidcLogin",

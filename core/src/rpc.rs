@@ -37,6 +37,7 @@ use tribune_api::dns::ForwardedQuestion;
 use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
+use tribune_api::operator::HALTED;
 use tribune_api::query::RemoteQuery;
 use tribune_api::traffic;
 use tribune_base::cbor;
@@ -608,7 +609,9 @@ impl Reply {
                 Error::AnswerTooLong { max: RESPONSE_LEN_MAX }.into()
             }
             Ok(response) => response,
-            Err(Error::NoClusterLeader) => return Err(RpcError::NoLeader),
+            Err(Error::NoClusterLeader | Error::Membership(HALTED)) => {
+                return Err(RpcError::NoLeader);
+            }
             Err(Error::Overloaded) => return Err(RpcError::Overloaded),
             Err(Error::ShuttingDown | Error::ReadInterrupted) => {
                 return Err(RpcError::ShuttingDown);

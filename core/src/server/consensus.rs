@@ -1,5 +1,7 @@
 //! Raft as this server uses it: its disk space, its snapshots, its cluster, and whether it leads.
 
+use tribune_api::error::Error;
+use tribune_api::operator::HALTED;
 use tribune_api::plan::Consistency;
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, LogId, ServerId};
@@ -255,6 +257,9 @@ impl Consensus {
 
     /// Stores a request that waits for a leader.
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, mut request: ServerRequest) {
+        if self.raft.is_halted() {
+            return cx.fail(id, Error::Membership(HALTED));
+        }
         if bug!(A03)
             && let ServerRequest::Write(it) = &mut request
         {

@@ -3,7 +3,7 @@
 //! | a member | in the catalog |
 //! | --- | --- |
 //! | is alive | its node, with `serfHealth` passing; for a server also the service `consul` |
-//! | has failed | its node, with `serfHealth` critical |
+//! | has failed, or is a server that has halted | its node, with `serfHealth` critical |
 //! | has left, or is forgotten by the pool | nothing |
 //! | is a server of another cluster | nothing |
 //!
@@ -170,6 +170,9 @@ impl CatalogSync {
             _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
             MemberStatus::Alive | MemberStatus::Leaving if is_hint(leader, member) => {
                 self.hinted_registration(leader, member)
+            }
+            MemberStatus::Alive | MemberStatus::Leaving if has_halted(member) => {
+                halt_registration(leader, member)
             }
             MemberStatus::Alive | MemberStatus::Leaving => registration(leader, member),
             MemberStatus::Failed => failure_registration(leader, member),
@@ -395,12 +398,17 @@ fn registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
 
 /// The registration that marks a node's agent as failed.
 fn failure(node: &Node, datacenter: &str) -> Command {
+    with_check(node, datacenter, serf_health(&node.name, false))
+}
+
+/// The registration that changes only a check of a node.
+fn with_check(node: &Node, datacenter: &str, check: Check) -> Command {
     Command::from(Registration {
         id: node.id,
         node: node.name.clone(),
         address: node.address.clone(),
         datacenter: datacenter.to_owned(),
-        checks: vec![serf_health(&node.name, false)],
+        checks: vec![check],
         skip_node_update: true,
         ..Registration::default()
     })
@@ -451,6 +459,21 @@ fn failure_registration(leader: &LeaderContext<'_>, member: &Member) -> Option<E
         return None;
     }
     Some(failure(node, &leader.cx.config().datacenter).into())
+}
+
+fn has_halted(member: &Member) -> bool {
+    ServerTags::of(member).is_some_and(|it| it.halt.is_some())
+}
+
+/// The registration of a server that has halted, and so no longer reports its checks. `None` if the catalog has it.
+fn halt_registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
+    let rows = leader.replica.view().all();
+    let node = rows.node(&member.name).1.filter(|it| it.id == Some(member.id))?;
+    if serf_health_of(rows, &node.name).is_some_and(|it| it.output == SERVER_HALTED) {
+        return None;
+    }
+    let check = Check { output: SERVER_HALTED.to_owned(), ..serf_health(&node.name, false) };
+    Some(with_check(node, &leader.cx.config().datacenter, check).into())
 }
 
 /// The deregistration of a member that is gone. `None` if the catalog does not have it, or while it is a
@@ -518,6 +541,9 @@ fn serf_health(node: &str, alive: bool) -> Check {
         ..Check::default()
     }
 }
+
+/// The output of `serfHealth` for a server that has halted.
+const SERVER_HALTED: &str = "Server has halted";
 
 /// The time between two comparisons of all members with the catalog.
 const INTERVAL: Duration = Duration::from_secs(60);

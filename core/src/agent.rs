@@ -109,7 +109,7 @@ pub struct Restored {
 impl Agent {
     /// Starts an agent that continues where `restored` ends.
     #[doc(hidden)]
-    pub fn start(config: Config, restored: Restored, start: Start<'_>) -> Started {
+    pub fn start(mut config: Config, restored: Restored, start: Start<'_>) -> Started {
         let Start {
             seed,
             now,
@@ -117,10 +117,15 @@ impl Agent {
             entropy,
             is_log_incomplete,
             has_join_addresses,
+            is_read_replica,
             security,
             cache,
         } = start;
-        let mut agent = Self::assemble(config, restored, seed, now, max_format);
+        if is_read_replica {
+            // The servers that begin a cluster are its voters.
+            config.bootstrap_expect = 0;
+        }
+        let mut agent = Self::assemble(config, restored, seed, now, max_format, is_read_replica);
         if let Some(security) = security {
             agent.handle(now, Input::Security(Box::new(security)));
         }
@@ -144,6 +149,7 @@ impl Agent {
         seed: u64,
         now: Instant,
         cap: Format,
+        is_read_replica: bool,
     ) -> Self {
         let Restored { store, raft, recover, mut files, services, checks } = restored;
         let mut rng = Rng::stream(seed, "node");
@@ -151,6 +157,7 @@ impl Agent {
         let pool_seeds = (rng.draw(), wan_rng.draw());
         let (formats, event) = Formats::new(cap, &store, &raft);
         let mut cx = Cx::new(config, formats, rng, &mut wan_rng, now);
+        cx.is_read_replica = is_read_replica;
         event.into_iter().for_each(|it| cx.event(Event::Format(it)));
         let identity = Files::take(&mut files);
         let (home, moves) = (Home::new(&mut cx, &identity), ClientMoves::new(&mut cx, &identity));

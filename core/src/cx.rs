@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tribune_acl::{Caller, Needs};
 use tribune_api::acl;
 use tribune_api::error::Error;
+use tribune_api::operator::READ_REPLICA_TAG;
 use tribune_api::plan::Context;
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, ServerId};
@@ -46,6 +47,8 @@ pub(crate) struct Cx {
     pub(crate) formats: Formats,
     /// The first id of this agent's cluster, if it has one.
     pub(crate) origin: Option<ClusterId>,
+    /// Whether this server must not get a vote.
+    pub(crate) is_read_replica: bool,
     /// `None`: the shell has given no entropy for them.
     pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
@@ -72,6 +75,7 @@ impl Cx {
             calls: Calls::new(calls_rng.draw()),
             security: Security::default(),
             origin: None,
+            is_read_replica: false,
             own_writes: None,
             security_version: 0,
             denied_count: 0,
@@ -95,6 +99,9 @@ impl Cx {
     pub(crate) fn tags(&self) -> BTreeMap<String, String> {
         let mut tags = self.config.tags(self.formats);
         tags.extend(self.origin.map(|it| (ORIGIN_TAG.to_owned(), it.to_string())));
+        if self.is_read_replica {
+            tags.insert(READ_REPLICA_TAG.to_owned(), "1".to_owned());
+        }
         tags
     }
 

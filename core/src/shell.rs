@@ -34,6 +34,8 @@ pub struct Start<'a> {
     /// Whether the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
     /// the agent in, and a single server does not begin one.
     pub has_join_addresses: bool,
+    /// Whether a server must not get a vote. One that has a vote keeps it.
+    pub is_read_replica: bool,
     /// The first keys and certificates. `None`: the agent has none yet.
     pub security: Option<Security>,
     /// `None`: the agent saves no cache.

@@ -17,7 +17,7 @@ use crate::{Agent, Config, Restored};
 impl Agent {
     #[deprecated(since = "0.4.0", note = "use `Agent::start`")]
     pub fn new(config: Config, restored: Restored, seed: u64, now: Instant) -> Self {
-        Self::assemble(config, restored, seed, now, Format::NEWEST)
+        Self::assemble(config, restored, seed, now, Format::NEWEST, false)
     }
 
     #[deprecated(since = "0.4.0", note = "use `Agent::start`")]
@@ -28,7 +28,7 @@ impl Agent {
         now: Instant,
         cap: Format,
     ) -> Self {
-        Self::assemble(config, restored, seed, now, cap)
+        Self::assemble(config, restored, seed, now, cap, false)
     }
 
     #[deprecated(since = "0.4.0", note = "use `Start::entropy`")]

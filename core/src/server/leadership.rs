@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use tribune_api::diagnosis::Finding;
 use tribune_api::http::Response;
+use tribune_api::operator::READ_REPLICA_TAG;
 use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant};
@@ -255,6 +256,7 @@ impl Leadership {
             // Until its repair ends, a voter may refuse each candidate.
             Checkup::Promotion(id)
                 if id != server.id.into() || server.tags.contains_key(REPAIR_TAG) => {}
+            Checkup::Promotion(_) if server.tags.contains_key(READ_REPLICA_TAG) => {}
             Checkup::Promotion(id) => leader.change_configuration(Change::Promote(id)),
         }
     }
@@ -342,11 +344,9 @@ impl Leadership {
         let (_, row) = leader.replica.view().all().autopilot();
         let settings = row.map_or_else(|| &leader.cx.config().autopilot, |it| &it.settings);
         let last = leader.consensus.raft().last();
-        // Between two checks, a promotion may have waited for another change.
+        // Between two checks, a change may have waited for another one.
         let decision = self.autopilot.check(now, settings, last, &servers);
-        let promotion =
-            || self.autopilot.server_to_promote(now, settings, &servers).map(Decision::Promote);
-        match decision.or_else(promotion) {
+        match decision.or_else(|| self.autopilot.decide(now, settings, &servers)) {
             Some(Decision::Promote(id)) => leader.ask(id, Checkup::Promotion(id)),
             Some(Decision::Remove(id)) => leader.remove_dead(id),
             None => {}

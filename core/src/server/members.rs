@@ -171,6 +171,7 @@ impl Server {
         );
         findings.extend(self.bootstrap.finding(cx));
         findings.extend(self.comparisons.finding(cx));
+        findings.extend(self.voting_replica(cx));
         if let Some(leadership) = &self.leadership {
             findings.extend(leadership.findings(cx));
             findings.extend(self.refused_servers(cx));
@@ -214,6 +215,19 @@ impl Server {
             }
         }
         None
+    }
+
+    /// That this server has got its vote before it was a read replica, or from a leader of an earlier release.
+    fn voting_replica(&self, cx: &Cx) -> Option<Finding> {
+        if !cx.is_read_replica || !self.raft().configuration().is_voter(self.raft().id()) {
+            return None;
+        }
+        let node = &cx.config().name;
+        let problem =
+            format!("{node} has the setting read_replica, but keeps the vote that it had.");
+        let advice = "If it is to vote, remove that setting. Otherwise use `tribune operator raft remove-peer`: a \
+                      minute later, the leader adds it again without a vote.";
+        Some(Severity::Warning.finding("replica_votes", node, problem, advice))
     }
 
     /// The servers that this leader does not add, because they cannot apply its log.

@@ -7,7 +7,8 @@ use tribune_api::agent::ServerStats;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::operator::{
-    Health, OperatorCall, OperatorReply, SerfStatus, Server as ShownServer, ServerHealth,
+    Health, OperatorCall, OperatorReply, READ_REPLICA_TAG, SerfStatus, Server as ShownServer,
+    ServerHealth,
 };
 use tribune_api::session::unknown;
 use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
@@ -192,7 +193,9 @@ impl Server {
                 last_log: observed.last_log,
                 healthy: health.is_some_and(|it| it.healthy),
                 stable_since: wall_at(cx, health.map_or_else(|| cx.now(), |it| it.since)),
-                meta: BTreeMap::new(),
+                meta: BTreeMap::from_iter(
+                    observed.read_replica.then(|| (READ_REPLICA_TAG.to_owned(), "1".to_owned())),
+                ),
                 server,
             }
         });
@@ -375,6 +378,7 @@ pub(super) fn observe_servers(cx: &Cx, consensus: &Consensus) -> Vec<ServerObser
                 voter,
                 alive,
                 may_return,
+                read_replica: cx.is_read_replica,
                 last_contact,
                 last_log: raft.last(),
             };
@@ -391,6 +395,7 @@ pub(super) fn observe_servers(cx: &Cx, consensus: &Consensus) -> Vec<ServerObser
             voter,
             alive,
             may_return,
+            read_replica: cx.directory.get(id).is_some_and(|it| it.tags().read_replica),
             last_contact,
             last_log: LogId::new(term, matched),
         }

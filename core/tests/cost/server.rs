@@ -68,6 +68,7 @@ impl Server {
             entropy: None,
             is_log_incomplete: false,
             has_join_addresses: false,
+            is_read_replica: false,
             security: None,
             cache: None,
         };

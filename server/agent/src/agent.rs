@@ -201,7 +201,7 @@ fn run_agent<S: Storage>(
         protection,
         dns,
     };
-    let (core, max_format) = (found.core, config.max_format);
+    let (core, max_format, is_read_replica) = (found.core, config.max_format, config.read_replica);
     let joins = !(config.join.retry_join.is_empty() && config.join.start_join.is_empty());
     let mut cache = SavedCache::open(&config);
     let agent = move || {
@@ -212,6 +212,7 @@ fn run_agent<S: Storage>(
             entropy: Some(entropy),
             is_log_incomplete,
             has_join_addresses: joins,
+            is_read_replica,
             security: Some(security),
             cache: cache.as_mut().map(SavedCache::source),
         };

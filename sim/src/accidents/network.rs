@@ -114,6 +114,7 @@ impl Network {
             entropy: Some(Uuid(self.rng.draw().into())),
             is_log_incomplete: machine.disk.is_incomplete,
             has_join_addresses: true,
+            is_read_replica: false,
             security: Some(Security { tls, ..Security::default() }),
             cache: None,
         };

@@ -203,6 +203,7 @@ impl Host {
             entropy: Some(parts.ids.draw()),
             is_log_incomplete: parts.wal.is_incomplete(),
             has_join_addresses: false,
+            is_read_replica: false,
             security: None,
             cache: None,
         };

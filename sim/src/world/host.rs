@@ -303,6 +303,7 @@ impl World {
             entropy: tracks_writes.then(|| host.new_id(n)),
             is_log_incomplete: disk.is_incomplete,
             has_join_addresses: false,
+            is_read_replica: false,
             security: None,
             cache: (self.plan.setup.saves_cache && !host.is_server).then_some(cache),
         };

@@ -7,6 +7,8 @@ mod divergence;
 mod failover;
 mod generations;
 pub(crate) mod keys;
+mod recoveries;
+mod replacements;
 mod successors;
 
 use std::fs;

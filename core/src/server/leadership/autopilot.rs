@@ -6,6 +6,9 @@
 //! for long enough. A dead server is removed if enough voters remain. Otherwise it would still count for
 //! the size of the quorum, and the cluster would survive fewer failures. Each check decides on one change
 //! at most.
+//!
+//! A new vote beside a dead voter would raise the quorum, and the next failure would stop the cluster. So a promotion
+//! waits until each silent voter has answered, or counts as dead. Its removal then comes first, if it is possible.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +28,8 @@ pub(in crate::server) struct ServerObservation {
     pub(in crate::server) alive: bool,
     /// Whether the gossip pool expects the server back after a failure. Not so after `leave` or `force-leave`.
     pub(in crate::server) may_return: bool,
+    /// Whether it must not get a vote.
+    pub(in crate::server) read_replica: bool,
     /// The time since its last response to the leader. Zero for the leader, `None` if there was none.
     pub(in crate::server) last_contact: Option<Duration>,
     /// The last entry of its log that the leader knows of.
@@ -100,6 +105,16 @@ impl Autopilot {
         }
         self.expected = Some(leader.index);
         self.summarize(servers);
+        self.decide(now, settings, servers)
+    }
+
+    /// The change to make, by the health at the last check.
+    pub(super) fn decide(
+        &self,
+        now: Instant,
+        settings: &Settings,
+        servers: &[ServerObservation],
+    ) -> Option<Decision> {
         let removal = self.server_to_remove(now, settings, servers).map(Decision::Remove);
         removal.or_else(|| self.server_to_promote(now, settings, servers).map(Decision::Promote))
     }
@@ -130,16 +145,46 @@ impl Autopilot {
         leader: LogId,
         server: &ServerObservation,
     ) -> bool {
-        let silence_max = settings.last_contact_threshold.saturating_add(self.silence_allowance);
         let expected = self.expected.unwrap_or(leader.index).min(leader.index);
         let enough = expected.0.saturating_sub(settings.max_trailing_logs);
         let last = server.last_log.index;
         let is_stuck = last < expected && self.server(server.id).is_some_and(|it| last <= it.last);
         server.alive
             && !is_stuck
-            && server.last_contact.is_some_and(|it| it <= silence_max)
+            && !self.is_silent(settings, server)
             && server.last_log.term == leader.term
             && enough <= last.0
+    }
+
+    fn is_silent(&self, settings: &Settings, server: &ServerObservation) -> bool {
+        let silence_max = settings.last_contact_threshold.saturating_add(self.silence_allowance);
+        server.last_contact.is_none_or(|it| silence_max < it)
+    }
+
+    /// Whether one of all `servers` has been missing for too long. If another one waits for its vote, the time counts
+    /// from the last response.
+    fn is_dead(
+        &self,
+        now: Instant,
+        settings: &Settings,
+        server: &ServerObservation,
+        servers: &[ServerObservation],
+    ) -> bool {
+        let since = self.server(server.id).and_then(|it| it.missing_since);
+        let Some(since) = since.filter(|_| !server.alive) else { return false };
+        let may_vote = servers.iter().filter(|it| it.voter || !it.read_replica).count();
+        let is_needed = server.voter && server.may_return && may_vote == 3;
+        let wait = if is_needed { THIRD_DEAD_AFTER } else { DEAD_AFTER };
+        let has_successor = servers.iter().any(|it| self.is_stable(now, settings, it));
+        since + wait <= now || has_successor && server.last_contact.is_some_and(|it| wait <= it)
+    }
+
+    /// Whether a server without a vote was healthy for long enough to get one.
+    fn is_stable(&self, now: Instant, settings: &Settings, server: &ServerObservation) -> bool {
+        let health = self.server(server.id).filter(|it| it.healthy);
+        !server.voter
+            && !server.read_replica
+            && health.is_some_and(|it| it.since + settings.server_stabilization_time <= now)
     }
 
     fn update(&mut self, now: Instant, server: &ServerObservation, healthy: bool) {
@@ -171,13 +216,7 @@ impl Autopilot {
         if !settings.cleanup_dead_servers {
             return None;
         }
-        let is_dead = |it: &&ServerObservation| {
-            let since = self.servers[&it.id].missing_since;
-            let is_needed = it.voter && it.may_return && servers.len() == 3;
-            let wait = if is_needed { THIRD_DEAD_AFTER } else { DEAD_AFTER };
-            since.is_some_and(|it| it + wait <= now)
-        };
-        let mut dead = servers.iter().filter(is_dead);
+        let mut dead = servers.iter().filter(|it| self.is_dead(now, settings, it, servers));
         if let Some(server) = dead.clone().find(|it| !it.voter) {
             return Some(server.id);
         }
@@ -190,21 +229,34 @@ impl Autopilot {
         dead.next().filter(|_| few && settings.min_quorum <= stay).map(|it| it.id)
     }
 
-    /// Returns a server without a vote that was healthy for long enough.
-    pub(super) fn server_to_promote(
+    /// Whether a voter is silent, and may soon count as dead.
+    fn has_voter_in_doubt(
+        &self,
+        now: Instant,
+        settings: &Settings,
+        servers: &[ServerObservation],
+    ) -> bool {
+        let is_recent = |health: Health| health.healthy || now < health.since + DOUBT_MAX;
+        let is_in_doubt = |it: &ServerObservation| {
+            it.voter
+                && self.is_silent(settings, it)
+                && !self.is_dead(now, settings, it, servers)
+                && self.server(it.id).is_none_or(is_recent)
+        };
+        servers.iter().any(is_in_doubt) && !bug!(I25)
+    }
+
+    /// Returns a server that may get a vote now.
+    fn server_to_promote(
         &self,
         now: Instant,
         settings: &Settings,
         servers: &[ServerObservation],
     ) -> Option<ServerId> {
-        if bug!(M17) {
+        if bug!(M17) || self.has_voter_in_doubt(now, settings, servers) {
             return None;
         }
-        let is_stable = |it: &&ServerObservation| {
-            let health = self.server(it.id).filter(|health| health.healthy && !it.voter);
-            health.is_some_and(|it| it.since + settings.server_stabilization_time <= now)
-        };
-        servers.iter().find(is_stable).map(|it| it.id)
+        servers.iter().find(|it| self.is_stable(now, settings, it)).map(|it| it.id)
     }
 }
 
@@ -218,6 +270,9 @@ const DEAD_AFTER: Duration = Duration::from_secs(10);
 /// The same for one of three servers. Its removal does not make the quorum smaller, but the cluster would
 /// survive no failure until the server has returned and got its vote again.
 const THIRD_DEAD_AFTER: Duration = Duration::from_secs(600);
+
+/// How long a promotion waits for a silent voter. One that gossip still sees never counts as dead.
+const DOUBT_MAX: Duration = Duration::from_secs(40);
 
 #[cfg(test)]
 mod tests;

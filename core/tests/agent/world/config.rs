@@ -86,6 +86,7 @@ pub const fn plain_start(seed: u64, now: Instant) -> Start<'static> {
         entropy: None,
         is_log_incomplete: false,
         has_join_addresses: false,
+        is_read_replica: false,
         security: None,
         cache: None,
     }

@@ -108,6 +108,7 @@ impl Checker<'_> {
             pid_file: settings.some_text("pid_file").map(PathBuf::from),
             server,
             bootstrap_expect: self.bootstrap_expect(dev, server),
+            read_replica: self.is_read_replica(dev, server),
             bind_addr: addresses.bind,
             advertise_addr: addresses.advertise,
             advertise_addr_wan: addresses.advertise_wan,
@@ -250,6 +251,12 @@ impl Checker<'_> {
         (!dev).then(|| PathBuf::from(text))
     }
 
+    fn is_read_replica(&self, dev: bool, server: bool) -> bool {
+        server
+            && !dev
+            && (self.flag("read_replica", false) || self.flag("non_voting_server", false))
+    }
+
     fn bootstrap_expect(&mut self, dev: bool, server: bool) -> u32 {
         let expect = self.count("bootstrap_expect", 0);
         let bootstrap = self.flag("bootstrap", false);
@@ -265,6 +272,12 @@ impl Checker<'_> {
         }
         if 0 < expect && dev {
             self.report("bootstrap_expect", "'bootstrap_expect > 0' not allowed in dev mode");
+        }
+        if self.is_read_replica(dev, server) {
+            if bootstrap || 0 < expect {
+                self.warn("read_replica = true: this server begins no cluster, and does not count for bootstrap_expect");
+            }
+            return 0;
         }
         if expect == 2 {
             self.warn(

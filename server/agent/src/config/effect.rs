@@ -137,7 +137,8 @@ const SECRET_WORDS: [&str; 9] = [
 
 const SERVER_KEYS: &str = "autopilot. backup. kv_history kv_replication. raft_ performance.raft_multiplier \
                            gossip_wan. serf_wan ports.serf_wan ports.server reconnect_timeout_wan limits.health_history \
-                           mass_failure. enable_external_checks config_entries. performance.fast_failover max_format";
+                           mass_failure. enable_external_checks config_entries. performance.fast_failover max_format \
+                           read_replica non_voting_server";
 
 /// Keys that have an effect only together with another one.
 const NEEDS: [(&str, &str); 3] = [
@@ -239,7 +240,7 @@ const REASONS: &[(&str, &str)] = &[
         "the service mesh has no proxies. Discovery for gRPC and Envoy has the port ports.xds",
     ),
     (
-        "non_voting_server read_replica segment partition license_path dns_config.prefer_namespace autopilot. \
+        "segment partition license_path dns_config.prefer_namespace autopilot. \
          acl.msp_ acl.tokens.managed_service_provider",
         "it belongs to a feature of Consul Enterprise",
     ),

@@ -56,6 +56,8 @@ pub struct Config {
     /// How many servers to wait for before the first election. 0 means to join an existing cluster, and 1
     /// to start a cluster alone, like `bootstrap = true`.
     pub bootstrap_expect: u32,
+    /// Whether this server must not get a vote.
+    pub(crate) read_replica: bool,
 
     /// The address on which the agent listens for other agents. May be unspecified (all interfaces).
     pub bind_addr: IpAddr,

@@ -229,7 +229,11 @@ fn the_state_of_all_servers_is_printed() {
 
 #[test]
 fn an_agent_without_a_leader_is_not_ready() {
-    let outcome = Agent::new(&[("GET /v1/status/leader", 200, r#""""#)]).run(&["ready"]);
+    let answers = &[
+        ("GET /v1/status/leader", 200, r#""""#),
+        ("GET /v1/catalog/service/consul?stale=", 200, "[]"),
+    ];
+    let outcome = Agent::new(answers).run(&["ready"]);
     assert_eq!(outcome.code, ExitCode::FAILURE);
     assert_eq!(outcome.err, "Not ready: the agent knows no leader\n");
 }

@@ -67,6 +67,7 @@ impl World {
             entropy: None,
             is_log_incomplete: false,
             has_join_addresses: false,
+            is_read_replica: false,
             security: Some(Security { tls, ..Security::default() }),
             cache: None,
         };

@@ -81,6 +81,12 @@ fn state(health: &Health) -> Json {
 /// A server as `/v1/operator/autopilot/state` shows it.
 struct ServerState<'a>(&'a ServerHealth);
 
+impl ServerState<'_> {
+    fn is_read_replica(&self) -> bool {
+        self.0.meta.contains_key(super::READ_REPLICA_TAG)
+    }
+}
+
 object! { ServerState<'_>, it =>
     "ID": it.0.server.id,
     "Name": it.0.server.name.as_deref().unwrap_or_default(),
@@ -92,10 +98,10 @@ object! { ServerState<'_>, it =>
     "LastIndex": it.0.last_log.index,
     "Healthy": it.0.healthy,
     "StableSince": it.0.stable_since.to_string(),
-    "ReadReplica": false,
+    "ReadReplica": it.is_read_replica(),
     "Status": role(it.0),
     "Meta": it.0.meta,
-    "NodeType": "voter",
+    "NodeType": if it.is_read_replica() { "read-replica" } else { "voter" },
 }
 
 /// How long ago the leader received a message from the server. The original writes "never" as -1

@@ -9,6 +9,7 @@
 //! | `~` | alive, but silent for a second |
 //! | `-` | alive, but its log is far behind |
 //! | `<` | alive, but its log ends in an older term |
+//! | `r` | a healthy read replica |
 
 use tribune_base::id::Term;
 
@@ -73,6 +74,7 @@ fn servers(line: &str, leader: LogId) -> Vec<ServerObservation> {
             voter: name.to_uppercase() == name,
             alive,
             may_return: mark != "!",
+            read_replica: mark == "r",
             last_contact: alive.then(|| Duration::from_millis(millis)),
             last_log: match mark {
                 "<" => older,
@@ -173,6 +175,29 @@ fn the_settings_limit_which_servers_are_removed() {
         let decision = Setup::with(settings).wait(line).map(|it| it.1);
         assert_eq!(decision.as_deref(), want, "{line} {cleanup_dead_servers} {min_quorum}");
     }
+}
+
+#[test]
+fn a_new_vote_waits_until_a_silent_voter_is_removed_or_cannot_be() {
+    let cases = [
+        (true, 0, "A B C? d", (10, "remove c")),
+        (true, 3, "A B C? d", (10, "promote d")),
+        (false, 0, "A B C? d", (10, "promote d")),
+        (true, 0, "A B C~ d", (40, "promote d")),
+        (true, 0, "A B C- d", (0, "promote d")),
+    ];
+    for (cleanup_dead_servers, min_quorum, line, (secs, want)) in cases {
+        let mut settings = Settings { cleanup_dead_servers, min_quorum, ..Settings::default() };
+        settings.server_stabilization_time = Duration::ZERO;
+        assert_eq!(Setup::with(settings).wait(line), Some((secs, want.to_owned())), "{line}");
+    }
+}
+
+#[test]
+fn a_read_replica_gets_no_vote_and_replaces_no_voter() {
+    assert_eq!(Setup::default().wait("A B C dr"), None);
+    assert_eq!(Setup::default().wait("A B C dr e"), Some((10, "promote e".to_owned())));
+    assert_eq!(Setup::default().wait("A B C? dr"), Some((600, "remove c".to_owned())));
 }
 
 #[test]

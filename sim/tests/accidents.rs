@@ -37,6 +37,11 @@ fn each_planted_bug_of_a_pair_of_accidents_breaks_its_invariant() {
         (Bug::I19, Recover, "ID-8"),
         (Bug::I13, Recover, "ID-11"),
         (Bug::I14, Recover, "ID-11"),
+        (Bug::I22, Recover, "ID-7"),
+        (Bug::I23, Recover, "ID-8"),
+        (Bug::I24, Recover, "ID-14"),
+        (Bug::I25, Replace, "ID-13"),
+        (Bug::I26, Corrupt, "ID-7"),
         (Bug::I15, Restore, "ID-11"),
         // The servers find the wrong value themselves, so one halts without an accident.
         (Bug::I16, Replace, "ID-7"),

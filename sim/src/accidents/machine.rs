@@ -65,6 +65,8 @@ pub(super) enum Requester {
     /// Another agent.
     Forwarder(IncomingId, Option<Tracking>),
     Operator,
+    /// The operator, who asks for the findings.
+    Diagnosis,
 }
 
 impl Machine {
@@ -105,6 +107,12 @@ impl Machine {
     /// Whether its server has halted.
     pub(super) fn is_halted(&self) -> bool {
         self.is_server() && self.agent().is_some_and(|it| it.raft().is_halted())
+    }
+
+    /// A member tag of its agent.
+    pub(super) fn tag(&self, name: &str) -> Option<&str> {
+        let own = self.agent()?.members().find(|it| it.id == self.id)?;
+        own.tags.get(name).map(|it| &**it)
     }
 
     /// The state of a server that would apply all that is on this disk.

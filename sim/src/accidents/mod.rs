@@ -3,7 +3,7 @@
 //! The oracles of [`world`](crate::world) rely on one history that never loses a committed entry, and on one process for
 //! each node. So that simulation switches a copy off before its original is silent, and leaves out each recovery that
 //! would lose a write. Here any number of processes and clusters run on one network, and only what users see is checked:
-//! the acknowledged writes, who answers, and the findings. `sim/README.md` has the invariants ID-7 to ID-12.
+//! the acknowledged writes, who answers, and the findings. `sim/README.md` has the invariants ID-7 to ID-14.
 //!
 //! | module | part |
 //! | --- | --- |
@@ -12,10 +12,12 @@
 //! | `requests` | the requests of clients, of the operator and of other agents |
 //! | `operator` | faults, writes, and the steps of the manual |
 //! | `scenarios` | each accident, with its invariants |
+//! | `recoveries` | the same for needed and mistaken recoveries |
 
 mod machine;
 mod network;
 mod operator;
+mod recoveries;
 mod requests;
 mod scenarios;
 
@@ -36,13 +38,13 @@ pub enum Accident {
     MoveServer,
     /// The same for a client agent.
     MoveClient,
-    /// A new server takes the name of a silent one, which returns.
+    /// A new server takes the name of a silent one, which returns. Or all servers are replaced in turn.
     Replace,
     /// Most servers go back to earlier disks.
     Revert,
     /// Most servers lose their disks.
     Empty,
-    /// One server recovers the cluster, and the lost ones return.
+    /// One server recovers the cluster, with or without need, and the others return.
     Recover,
     /// New servers restore a backup, and the old ones stop one after the other and return.
     Restore,

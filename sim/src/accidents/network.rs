@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tribune_api::diagnosis::Finding;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -34,6 +35,8 @@ pub(super) struct Network {
     pub(super) halts: u64,
     /// Whether the last request of the operator has succeeded.
     pub(super) operator_result: Option<bool>,
+    /// The answer to the last request for findings.
+    pub(super) diagnosis: Vec<Finding>,
     pub(super) lines: Option<Vec<String>>,
     heap: Heap<(usize, Delivery)>,
     pub(super) rng: Rng,
@@ -74,6 +77,7 @@ impl Network {
             acknowledged_count: 0,
             halts: 0,
             operator_result: None,
+            diagnosis: Vec::new(),
             lines: keep.then(Vec::new),
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),

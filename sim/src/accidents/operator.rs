@@ -1,10 +1,14 @@
 //! A datacenter as its operator sees it: faults, writes, and the steps of the manual.
 
+use tribune_api::operator::UNSETTLED_VOTE_TAG;
+use tribune_api::plan::{Caller, Write, WriteAnswer};
+use tribune_base::id::Uuid;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::Agent;
+use tribune_core::{Agent, Call};
 use tribune_raft as raft;
 use tribune_state::Snapshot;
+use tribune_state::restore::{Command, Part};
 
 use super::machine::{Machine, server_address};
 use super::network::Network;
@@ -87,21 +91,102 @@ impl Datacenter {
         }
     }
 
-    /// Stops a server for good, and starts an empty one in its place.
-    pub(super) fn replace(&mut self, old: usize) {
+    /// Stops a server for good, and starts an empty one in its place. Returns that one.
+    pub(super) fn replace(&mut self, old: usize) -> usize {
         self.network.crash(old);
         let new = self.new_server(Some(old));
         self.exchange(old, new);
         self.network.start(new);
+        new
     }
 
     /// Restarts a server with a `peers.json` that lists only itself.
     pub(super) fn recover_from(&mut self, n: usize) {
+        self.network.set_cut_off(n, false);
+        self.restart_with_peers(n, &[n]);
+    }
+
+    /// Restarts a server with a `peers.json` that lists these servers.
+    pub(super) fn restart_with_peers(&mut self, n: usize, peers: &[usize]) {
+        let row = |it: &usize| {
+            format!(r#"{{"id":"{}","address":"{}"}}"#, self.machine(*it).id, server_address(*it))
+        };
+        let rows: Vec<_> = peers.iter().map(row).collect();
         self.network.crash(n);
-        let machine = &mut self.network.machines[n];
-        machine.disk.peers =
-            Some(format!(r#"[{{"id":"{}","address":"{}"}}]"#, machine.id, server_address(n)));
-        self.network.revive(n);
+        self.network.machines[n].disk.peers = Some(format!("[{}]", rows.join(",")));
+        self.network.start(n);
+    }
+
+    /// Waits until `tribune ready -voter` succeeds at a server.
+    pub(super) fn await_vote(&mut self, n: usize) -> Checked {
+        self.within(90, "ID-13", |this| {
+            let machine = this.machine(n);
+            let is_ready = machine.agent().map(Agent::view).is_some_and(|it| {
+                it.leader_addr.is_some() && it.peers.contains(&server_address(n))
+            });
+            (!is_ready || machine.tag(UNSETTLED_VOTE_TAG).is_some())
+                .then(|| format!("{} does not become ready", machine.name))
+        })
+    }
+
+    pub(super) fn await_leader(&mut self) -> Checked<usize> {
+        self.within(30, "ID-12", |this| {
+            this.leader().is_none().then(|| "there is no leader".to_owned())
+        })?;
+        Ok(self.leader().expect("there is a leader"))
+    }
+
+    /// Waits until an agent has a finding of this kind, whose advice names the remedy.
+    pub(super) fn expect_advice(&mut self, n: usize, kind: &str, remedy: &str) -> Checked {
+        for _ in 0..SETTLE_MAX {
+            if self
+                .network
+                .diagnose(n)
+                .iter()
+                .any(|it| it.kind == kind && it.advice.contains(remedy))
+            {
+                return Ok(());
+            }
+            self.pass(1)?;
+        }
+        let text = format!("{} has no finding {kind} with {remedy:?}", self.machine(n).name);
+        Err(self.violation("ID-12", text))
+    }
+
+    /// Waits until no agent in service has a finding of this kind. Agents remember another cluster for 90 seconds.
+    pub(super) fn expect_end_of(&mut self, kind: &str) -> Checked {
+        for _ in 0..100 {
+            let mut agents = self.in_service().into_iter();
+            if agents.all(|n| self.network.diagnose(n).iter().all(|it| it.kind != kind)) {
+                return Ok(());
+            }
+            self.pass(1)?;
+        }
+        Err(self.violation("ID-12", format!("the remedy has not ended {kind}")))
+    }
+
+    /// Waits for the success of the operator's last request.
+    pub(super) fn expect_success(&mut self, what: &str) -> Checked {
+        self.within(10, "ID-12", |this| {
+            (this.network.operator_result != Some(true)).then(|| format!("{what} fails"))
+        })
+    }
+
+    /// Restores parts of a backup at a server.
+    pub(super) fn restore_at(&mut self, n: usize, backup: &Snapshot, parts: &[Part]) -> Checked {
+        let id = Uuid(self.rng.draw().into());
+        let chunks = (0..).zip(backup.to_chunks()).map(|(number, bytes)| Command::Chunk {
+            id,
+            number,
+            bytes,
+        });
+        for step in chunks.chain([Command::Commit { id, parts: parts.to_vec() }]) {
+            let (caller, answer) = (Caller::UNRESTRICTED, WriteAnswer::Bool);
+            let write = Write { entry: step.into(), caller, answer, pretty: false };
+            self.network.operate(n, Call::Write(write));
+            self.expect_success("the restore")?;
+        }
+        Ok(())
     }
 
     pub(super) fn machine(&self, n: usize) -> &Machine {

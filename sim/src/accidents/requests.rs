@@ -1,6 +1,7 @@
 //! The requests of clients, of the operator and of other agents. Those over HTTP run through an [`Exchange`].
 
 use bytes::Bytes;
+use tribune_api::diagnosis::Finding;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::QuerySource;
@@ -21,11 +22,34 @@ impl Network {
         self.step(n, None);
     }
 
+    /// No client waits for its write any longer. The agents do not notice that.
+    pub(super) fn give_up_writes(&mut self) {
+        for process in self.machines.iter_mut().flat_map(|it| &mut it.process) {
+            process.requests.retain(|_, it| !matches!(it.0, Requester::Writer(_)));
+        }
+    }
+
     /// Submits a call of the operator.
     pub(super) fn operate(&mut self, n: usize, call: Call) {
         self.operator_result = None;
         self.submit(n, Requester::Operator, call);
         self.step(n, None);
+    }
+
+    /// Sends the request of `tribune operator raft abandon`.
+    pub(super) fn abandon(&mut self, n: usize) {
+        self.operator_result = None;
+        let request = put("/v1/operator/raft/abandon".to_owned(), Bytes::new());
+        self.serve(n, Requester::Operator, request, request::Requester::Client);
+        self.step(n, None);
+    }
+
+    /// The findings that an agent has without asking others.
+    pub(super) fn diagnose(&mut self, n: usize) -> Vec<Finding> {
+        self.diagnosis.clear();
+        self.submit(n, Requester::Diagnosis, Call::Stats);
+        self.step(n, None);
+        std::mem::take(&mut self.diagnosis)
     }
 
     pub(super) fn on_forward(
@@ -134,6 +158,11 @@ impl Network {
             }
             Requester::Operator => {
                 self.operator_result = Some(result.is_ok_and(|it| response(it).status == 200));
+            }
+            Requester::Diagnosis => {
+                if let Ok(Reply::Stats(stats)) = result {
+                    self.diagnosis = stats.findings;
+                }
             }
             Requester::Writer(key) => {
                 if result.is_ok_and(|it| response(it).status == 200) {

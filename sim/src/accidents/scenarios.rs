@@ -1,10 +1,9 @@
 //! Each accident, with its invariants. It begins and ends with a datacenter that works.
 
-use tribune_api::plan::{Caller, Write, WriteAnswer};
-use tribune_base::id::Uuid;
-use tribune_core::{Agent, Call};
+use tribune_core::Agent;
 use tribune_gossip::Status;
-use tribune_state::restore::{Command, Part};
+use tribune_raft::Payload;
+use tribune_state::restore::Part;
 
 use super::Accident;
 use super::machine::{ip, server_address};
@@ -24,10 +23,11 @@ impl Datacenter {
         match accident {
             Accident::MoveServer => self.move_server(),
             Accident::MoveClient => self.move_client(),
+            Accident::Replace if self.rng.chance(1, 2) => self.replace_in_turn(),
             Accident::Replace => self.replace_server(),
             Accident::Revert => self.revert_majority(),
             Accident::Empty => self.empty_majority(),
-            Accident::Recover => self.recover(),
+            Accident::Recover => self.have_recovery(),
             Accident::Restore => self.restore(),
             Accident::Corrupt => self.corrupt(),
         }?;
@@ -69,8 +69,10 @@ impl Datacenter {
         let informed = if misses_move { vec![holder] } else { vec![holder, behind] };
         let (id, address) = (self.machine(new).id.into(), server_address(new));
         self.within(60, "ID-12", |this| {
-            let knows = |it: &Agent| it.raft().configuration().address(id) == Some(&address);
-            let is_known = informed.iter().all(|it| this.machine(*it).agent().is_some_and(knows));
+            let is_known = informed.iter().all(|n| {
+                let mut stored = this.machine(*n).disk.configurations();
+                stored.any(|it| it.address(id) == Some(&address))
+            });
             (!is_known).then(|| "the successor has no vote".to_owned())
         })?;
         if !misses_move {
@@ -167,6 +169,20 @@ impl Datacenter {
         Ok(())
     }
 
+    /// ID-13. Each server is lost as soon as the successor of the previous one is ready.
+    fn replace_in_turn(&mut self) -> Checked {
+        for old in self.shuffled_servers() {
+            self.network.crash(old);
+            self.pass_up_to(10)?;
+            let name_of = self.rng.chance(1, 2).then_some(old);
+            let new = self.new_server(name_of);
+            self.exchange(old, new);
+            self.network.start(new);
+            self.await_vote(new)?;
+        }
+        Ok(())
+    }
+
     /// ID-10. Either the third server leads and no write is lost, or it halts and keeps them.
     fn revert_majority(&mut self) -> Checked {
         let [third, reverted @ ..] = self.shuffled_servers();
@@ -211,9 +227,7 @@ impl Datacenter {
         self.pass(5)?;
         self.disturb(&[third])?;
         self.end_writes(1)?;
-        self.within(30, "ID-12", |this| {
-            this.leader().is_none().then(|| "there is no leader".to_owned())
-        })?;
+        self.await_leader()?;
         let after = std::mem::replace(&mut self.network.acknowledged, before);
         let leader =
             self.leader().and_then(|it| self.state(it)).expect("there is a leader").clone();
@@ -239,7 +253,7 @@ impl Datacenter {
     }
 
     /// Waits until a server has halted with a finding of this kind, and answers no stale read.
-    fn expect_halt(&mut self, n: usize, kind: &str, id: &str) -> Checked {
+    pub(super) fn expect_halt(&mut self, n: usize, kind: &str, id: &str) -> Checked {
         self.within(45, id, |this| {
             let machine = this.machine(n);
             let is_silent =
@@ -283,53 +297,6 @@ impl Datacenter {
         Ok(())
     }
 
-    /// ID-11. After one write of a client agent has reached the survivor, all its writes do.
-    fn recover(&mut self) -> Checked {
-        let [survivor, lost @ ..] = self.shuffled_servers();
-        self.affected.extend(lost);
-        for n in lost {
-            self.network.machines[n].told = Some(self.servers.clone());
-            self.network.crash(n);
-        }
-        self.end_writes(1)?;
-        self.give_up_all_but(&self.machine(survivor).stored_state());
-        if self.rng.chance(1, 2) {
-            for n in self.in_service() {
-                self.network.lose_gossip(n, 4);
-            }
-        }
-        self.recover_from(survivor);
-        self.servers = vec![survivor];
-        for client in self.clients.clone() {
-            self.expect_write_at(client, "ID-11")?;
-        }
-        self.pass_up_to(2)?;
-        self.writers.clone_from(&self.clients);
-        let is_hidden = self.rng.chance(1, 2);
-        if is_hidden {
-            self.silence(survivor);
-        }
-        let returned = &lost[self.rng.below(2) as usize..];
-        for n in returned {
-            self.network.start(*n);
-        }
-        self.pass_up_to(10)?;
-        let client = self.pick(&self.clients.clone());
-        self.network.crash(client);
-        self.network.start(client);
-        self.pass_up_to(15)?;
-        self.network.revive(survivor);
-        self.disturb(&[&self.in_service(), returned].concat())?;
-        for n in returned {
-            self.expect_halt(*n, "server_superseded", "ID-11")?;
-        }
-        for n in lost {
-            self.servers.push(n);
-            self.replace(n);
-        }
-        Ok(())
-    }
-
     /// ID-11. Client agents follow the restored cluster, and stay with it.
     fn restore(&mut self) -> Checked {
         self.end_writes(1)?;
@@ -342,25 +309,8 @@ impl Datacenter {
             self.network.start(n);
         }
         self.servers = new.into();
-        self.within(30, "ID-12", |this| {
-            this.leader().is_none().then(|| "there is no leader".to_owned())
-        })?;
-        let id = Uuid(self.rng.draw().into());
-        let chunks = (0..).zip(backup.to_chunks()).map(|(number, bytes)| Command::Chunk {
-            id,
-            number,
-            bytes,
-        });
-        for step in chunks.chain([Command::Commit { id, parts: Part::ALL.into() }]) {
-            let (caller, answer) = (Caller::UNRESTRICTED, WriteAnswer::Bool);
-            self.network.operate(
-                new[0],
-                Call::Write(Write { entry: step.into(), caller, answer, pretty: false }),
-            );
-            self.within(10, "ID-12", |this| {
-                (this.network.operator_result != Some(true)).then(|| "the restore fails".to_owned())
-            })?;
-        }
+        self.await_leader()?;
+        self.restore_at(new[0], &backup, &Part::ALL)?;
         self.network.lookup = new.into();
         for n in old {
             self.pass_up_to(20)?;
@@ -405,29 +355,104 @@ impl Datacenter {
 
     /// ID-10. The server with the wrong value halts, also if it leads.
     fn corrupt(&mut self) -> Checked {
+        self.within(45, "ID-12", |this| {
+            let copy =
+                this.servers.iter().find(|it| this.machine(**it).disk.has_file(COPIED_STATE))?;
+            Some(format!("the state of {} stays a copy", this.machine(*copy).name))
+        })?;
         let [server, ..] = self.shuffled_servers();
-        let key = self
-            .network
-            .acknowledged
-            .keys()
-            .next_back()
-            .copied()
-            .expect("a write was acknowledged");
+        if let Some(key) = self.compacted_key(server).filter(|_| self.rng.chance(1, 2)) {
+            return self.copy_wrong_state(server, key);
+        }
+        let key = *self.network.acknowledged.keys().next_back().expect("a write was acknowledged");
         self.affected.push(server);
         self.end_writes(0)?;
-        self.network.crash(server);
-        let (old, new) = (value(key), value(key).replace('v', "w"));
-        self.network.machines[server].disk.overwrite(old.as_bytes(), new.as_bytes());
-        self.network.start(server);
+        self.change_value(server, key);
         self.pass(1)?;
         if let Some(leader) = self.leader().filter(|_| self.rng.chance(1, 2)) {
             self.network.transfer(leader, server);
         }
         self.writers = self.in_service();
+        // A server that lags gets a snapshot. That heals the wrong one, or copies its state.
+        let has_copy = |this: &Self, n: usize| this.machine(n).disk.has_file(COPIED_STATE);
+        self.within(45, "ID-10", |this| {
+            let is_noticed = this.machine(server).is_halted()
+                || this.servers.iter().any(|it| has_copy(this, *it));
+            (!is_noticed).then(|| format!("{} has not halted", this.machine(server).name))
+        })?;
+        if !self.machine(server).is_halted() {
+            let right =
+                self.servers.iter().copied().find(|it| *it != server && !has_copy(self, *it));
+            return self.repair_states(server, right.expect("only one server lags"));
+        }
         self.expect_halt(server, "server_diverged", "ID-10")?;
         self.disturb(&[server])?;
         self.expect_halt(server, "server_diverged", "ID-10")?;
         self.replace(server);
         Ok(())
     }
+
+    /// Restarts a server with another value for a key.
+    fn change_value(&mut self, server: usize, key: u64) {
+        self.network.crash(server);
+        let (old, new) = (value(key), value(key).replace('v', "w"));
+        self.network.machines[server].disk.overwrite(old.as_bytes(), new.as_bytes());
+        self.network.start(server);
+    }
+
+    /// A key that a server has only in its snapshot.
+    fn compacted_key(&self, server: usize) -> Option<u64> {
+        let key = *self.network.acknowledged.keys().next()?;
+        let (value, entries) = (value(key), self.machine(server).disk.entries());
+        let is_logged = entries.iter().any(|entry| {
+            matches!(&entry.payload, Payload::Command(it) if it.windows(value.len()).any(|it| it == value.as_bytes()))
+        });
+        (!is_logged).then_some(key)
+    }
+
+    /// ID-7. An empty server copies the wrong state of the leader, and the two do not halt the right one.
+    fn copy_wrong_state(&mut self, wrong: usize, key: u64) -> Checked {
+        let others: Vec<_> = self.servers.iter().copied().filter(|it| *it != wrong).collect();
+        let (right, lost) = (others[0], others[1]);
+        self.end_writes(1)?;
+        self.network.crash(lost);
+        self.change_value(wrong, key);
+        self.lead_with(wrong)?;
+        self.expect_advice(wrong, "states_differ", "may only copy the leader")?;
+        let copy = self.replace(lost);
+        self.affected.extend([wrong, copy]);
+        self.writers = self.in_service();
+        self.await_vote(copy)?;
+        self.pass(25)?;
+        self.repair_states(wrong, right)
+    }
+
+    /// Follows the advice of `states_differ`.
+    fn repair_states(&mut self, wrong: usize, right: usize) -> Checked {
+        let third = self.servers.iter().copied().find(|it| ![wrong, right].contains(it));
+        let others = [wrong, third.expect("there are three servers")];
+        self.affected.extend(others);
+        for old in others {
+            self.lead_with(right)?;
+            let new = self.replace(old);
+            self.await_vote(new)?;
+        }
+        self.expect_end_of("states_differ")
+    }
+
+    /// Transfers the leadership until this server has it.
+    fn lead_with(&mut self, server: usize) -> Checked {
+        for _ in 0..10 {
+            let leader = self.await_leader()?;
+            if leader == server {
+                return Ok(());
+            }
+            self.network.transfer(leader, server);
+            self.pass(1)?;
+        }
+        Err(self.violation("ID-12", format!("{} cannot lead", self.machine(server).name)))
+    }
 }
+
+/// The file of a server whose state no comparison has confirmed since it came from a snapshot.
+const COPIED_STATE: &str = "raft/status/copied-state";

@@ -311,6 +311,10 @@ impl Disk {
         })
     }
 
+    pub(crate) fn has_file(&self, name: &str) -> bool {
+        self.files.contains_key(name)
+    }
+
     /// Saves or removes durable files with registrations.
     pub(crate) fn save_files(&mut self, now: SimTime, writes: Vec<(String, Option<Bytes>)>) {
         for (name, content) in writes {

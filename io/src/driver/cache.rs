@@ -58,7 +58,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 warn!(%error, "cannot delete {}: delete it before the next start", saved_cache::PATH);
             }
             let result = result.map_err(|it| it.to_string());
-_ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));
+            _ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));
         })
     }
 }

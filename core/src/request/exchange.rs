@@ -10,6 +10,7 @@
 mod cached;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::endpoint::{Kind, Route};
@@ -218,11 +219,15 @@ impl<'a> Exchange<'a> {
 
     /// The service that the request has looked up, if the answer has no instance.
     #[doc(hidden)]
-    pub fn missed_service(&self, answer: &Answer, context: &Context) -> Option<Name> {
+    pub fn missed_service(
+        &self,
+        answer: &Answer,
+        context: impl FnOnce() -> Arc<Context>,
+    ) -> Option<Name> {
         if !answer.response.body.starts_with(b"[]") {
             return None;
         }
-        self.request()?.looked_up_service(context)
+        self.request()?.looked_up_service(&context())
     }
 
     /// For a [bootstrap](Kind::Bootstrap): the shell has read this index from the reset file.

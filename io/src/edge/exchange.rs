@@ -1,6 +1,7 @@
 //! Drives the [`Exchange`] of a request: waits for what it asks for, and reports the results.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tribune_api::agent::Counter;
@@ -85,11 +86,11 @@ pub(super) async fn run(
                 {
                     agent.meter().count(Counter::RpcQuery, 1);
                 }
-                let view = agent.view();
+                let context = || Arc::clone(&agent.view().context);
                 if let Ok(answer) = &result
-                    && let Some(service) = exchange.missed_service(answer, &view.context)
+                    && let Some(service) = exchange.missed_service(answer, context)
                 {
-                    agent.on_missed(&view, service);
+                    agent.on_missed(&agent.view(), service);
                 }
                 return result;
             }

@@ -632,7 +632,9 @@ impl Agent {
             (Origin::Keyring(pool, id), _) => membership.on_keyring_confirmed(cx, pool, id, result),
             (Origin::Claim(name), _) => self.on_claim_reply(&name, result.ok()),
             (Origin::Recovery, _) => self.on_recovery_reply(result.ok()),
-            (Origin::Succession(address), _) => self.on_succession_reply(address, result.is_ok()),
+            (Origin::RecoveryFollower(address), _) => {
+                self.on_generation_reply(address, result.is_ok());
+            }
             (Origin::Meeting(errand), _) => self.on_meeting_reply(errand, result.ok()),
             (Origin::ClusterKeys(id), _) => match result {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),

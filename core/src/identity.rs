@@ -29,7 +29,7 @@
 //!
 //! 1. A recovery does not begin while the other servers can do without it (`recovery_check.rs`).
 //! 2. A server without a leader halts when it meets a later generation (`server/generations.rs`).
-//! 3. A client agent follows a later generation when its own one has no leader (`succession.rs`). It stores that, and
+//! 3. A client agent follows a later generation when its own one has no leader (`recovery_follower.rs`). It stores that, and
 //!    calls no server of another one (`home.rs`).
 //!
 //! # What cannot be detected
@@ -53,7 +53,7 @@ pub(crate) mod generation;
 pub(crate) mod home;
 pub(crate) mod incarnation;
 pub(crate) mod recovery_check;
-mod succession;
+mod recovery_follower;
 
 use std::net::SocketAddr;
 
@@ -62,7 +62,7 @@ use tribune_base::id::{ClusterId, NodeId, Term};
 use tribune_base::time::Duration;
 
 use self::incarnation::{Incarnation, Lineage};
-use self::recovery_check::ClusterView;
+use self::recovery_check::RaftStatus;
 
 /// The folder in the data directory of a client agent.
 pub const DIRECTORY: &str = "identity";
@@ -101,7 +101,7 @@ pub struct Run {
     is_stopping: bool,
     /// `None` for a client agent, for a server without a cluster, and up to release 0.3.0.
     #[n(10)]
-    view: Option<ClusterView>,
+    view: Option<RaftStatus>,
 }
 
 /// Asks an agent for its [`Run`], and may show it another one with its id.

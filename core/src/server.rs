@@ -491,7 +491,7 @@ impl Server {
             | Origin::Claim(_)
             | Origin::Meeting(_)
             | Origin::Recovery
-            | Origin::Succession(_)
+            | Origin::RecoveryFollower(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
     }

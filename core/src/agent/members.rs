@@ -138,7 +138,7 @@ impl Agent {
     }
 
     /// A server has said whether it has a leader, or has not answered.
-    pub(super) fn on_succession_reply(&mut self, address: SocketAddr, has_leader: bool) {
+    pub(super) fn on_generation_reply(&mut self, address: SocketAddr, has_leader: bool) {
         let Self { cx, membership, local, home, .. } = self;
         if let Some(generation) = home.on_reply(cx, membership, local, address, has_leader) {
             self.follow_generation(generation);

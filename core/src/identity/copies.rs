@@ -19,7 +19,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Identity;
 
 use super::incarnation::{Incarnation, Lineage};
-use super::recovery_check::ClusterView;
+use super::recovery_check::RaftStatus;
 use super::{Meeting, Run};
 use crate::cx::Cx;
 use crate::event::Event;
@@ -59,7 +59,7 @@ pub(crate) struct Process {
     /// The Raft term of a server.
     pub(crate) term: Option<Term>,
     pub(crate) is_stopping: bool,
-    pub(crate) view: Option<ClusterView>,
+    pub(crate) view: Option<RaftStatus>,
 }
 
 #[derive(Debug)]

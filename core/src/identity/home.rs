@@ -1,6 +1,6 @@
 //! The cluster of an agent, and the other clusters that it meets.
 //!
-//! A client agent takes the cluster of the first servers that it uses, and stores its generation. `succession.rs` decides
+//! A client agent takes the cluster of the first servers that it uses, and stores its generation. `recovery_follower.rs` decides
 //! when it follows a recovery, which begins another generation of the same cluster.
 //!
 //! Another cluster takes its place only if it answers at the addresses that the agent is told to join, and no own
@@ -29,7 +29,7 @@ use tribune_gossip::{Identity, Member, Status, Tags};
 
 use super::files::{Files, text};
 use super::generation::{Generation, contested_recovery, restored_at};
-use super::succession::{Decision, Position, Succession};
+use super::recovery_follower::{Decision, Position, RecoveryFollower};
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::local::LocalSync;
@@ -46,7 +46,7 @@ pub(crate) struct Home {
     stored: Stored,
     /// The members of other clusters by their addresses, and when each has last spoken.
     strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
-    succession: Succession,
+    recovery_follower: RecoveryFollower,
     /// Whether the agent has only just taken its cluster, and has seen no server of the generation that it assumes.
     is_new: bool,
     /// The joins of a client agent that may change its cluster.
@@ -155,9 +155,13 @@ impl Home {
         };
         let (is_own, halt) = (other.cluster == own.generation.cluster, halt_of(member));
         if is_own && halt == Some(Halt::Abandoned) {
-            self.succession.on_abandoned();
+            self.recovery_follower.on_abandoned();
         }
-        self.succession.set_offer(own, member.id, (!is_own && halt.is_none()).then_some(other));
+        self.recovery_follower.set_offer(
+            own,
+            member.id,
+            (!is_own && halt.is_none()).then_some(other),
+        );
         let next = own.generation.after_meeting(other);
         let needs_no_leave = is_own || self.is_new && halt.is_none();
         (needs_no_leave && next != own.generation && !bug!(I13)).then_some(next)
@@ -165,19 +169,19 @@ impl Home {
 
     pub(crate) fn on_member_gone(&mut self, member: &Member) {
         if let Some(own) = self.stored.position() {
-            self.succession.set_offer(own, member.id, None);
+            self.recovery_follower.set_offer(own, member.id, None);
         }
     }
 
     /// The agent at this address has named these clusters.
     pub(crate) fn on_handshake(&mut self, cx: &Cx, address: Arc<str>, clusters: Vec<ClusterId>) {
         if !cx.config().server {
-            self.succession.on_handshake(self.stored.position(), address, clusters);
+            self.recovery_follower.on_handshake(self.stored.position(), address, clusters);
         }
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
-        self.succession.poll_timeout()
+        self.recovery_follower.poll_timeout()
     }
 
     /// Asks the servers whether they have a leader, if that is due. After a restart, the pool may lack some of them.
@@ -191,7 +195,7 @@ impl Home {
         servers.extend(
             others.filter(|it| !known().any(|server| server.listens_at(*it))).take(UNLISTED_MAX),
         );
-        self.succession.ask(cx, servers);
+        self.recovery_follower.ask(cx, servers);
     }
 
     /// That call has ended. Returns the generation of this client agent, if its directory has to follow that.
@@ -206,7 +210,7 @@ impl Home {
         let own = self.stored.position()?;
         let server = own_servers(cx, membership).find(|it| it.listens_at(address));
         let announced = server.and_then(ServerTags::of).and_then(|it| it.cluster);
-        match self.succession.on_reply(cx, own, address, announced, has_leader)? {
+        match self.recovery_follower.on_reply(cx, own, address, announced, has_leader)? {
             Decision::Follow(generation) => Some(generation),
             Decision::Decline(cluster) => {
                 self.store(cx, local, Stored { declined: Some(cluster), ..self.stored.clone() });
@@ -224,8 +228,8 @@ impl Home {
 
     fn is_of_own_generation(&self, server: &Member) -> bool {
         self.compare(server).is_none_or(|(own, other)| {
-            let named =
-                ServerTags::of(server).and_then(|it| self.succession.cluster_at(&it.address));
+            let named = ServerTags::of(server)
+                .and_then(|it| self.recovery_follower.cluster_at(&it.address));
             [Some(other.cluster), named].contains(&Some(own.generation.cluster))
         })
     }
@@ -241,7 +245,7 @@ impl Home {
         if self.stored.generation().is_some_and(|it| it.cluster != generation.cluster) {
             stored.declined = None;
             self.is_new = false;
-            self.succession.on_followed();
+            self.recovery_follower.on_followed();
         }
         self.store(cx, local, stored);
     }
@@ -276,7 +280,7 @@ impl Home {
             stored =
                 Stored { origin, former: former.take(FORMER_MAX).collect(), ..Stored::default() };
             self.is_new = true;
-            self.succession.on_followed();
+            self.recovery_follower.on_followed();
         }
         let cluster = stored.generation().map(|it| it.cluster);
         let is_assumed = |it: &Member| {
@@ -345,7 +349,7 @@ impl Home {
             membership.join(cx, PoolKind::Lan, id, own);
         } else if let Some(server) = self.joined_server(membership, &join, &outcome) {
             match (halt_of(server), Generation::of(&server.tags)) {
-                (None, Some(generation)) => self.succession.on_join(id, generation),
+                (None, Some(generation)) => self.recovery_follower.on_join(id, generation),
                 _ => cx.fail(id, Error::Join(format!("the server {} has halted", server.name))),
             }
         } else {

@@ -36,7 +36,7 @@ pub(crate) struct RecoveryCheck {
 
 /// What a server knows about its cluster.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
-pub(crate) struct ClusterView {
+pub(crate) struct RaftStatus {
     #[n(0)]
     pub(crate) cluster: ClusterId,
     #[n(1)]

@@ -28,7 +28,7 @@ use crate::rpc::directory::LAG_MAX;
 
 /// What a client agent knows about the other generations.
 #[derive(Debug, Default)]
-pub(super) struct Succession {
+pub(super) struct RecoveryFollower {
     /// The generations of their running servers. Where TLS proves roles, each server has confirmed it.
     offers: BTreeMap<NodeId, Generation>,
     /// The clusters that servers have named in their last handshakes, by their addresses.
@@ -79,7 +79,7 @@ impl Position {
     }
 }
 
-impl Succession {
+impl RecoveryFollower {
     /// A server runs in another generation, or with `None` no longer does.
     pub(super) fn set_offer(&mut self, own: Position, id: NodeId, offer: Option<Generation>) {
         match offer {
@@ -151,7 +151,7 @@ impl Succession {
         for address in servers {
             let (call, deadline) =
                 (Call::ReadNode(cx.config().name.clone(), None), cx.now() + ANSWER_MAX);
-            cx.call(call, Target::Address(address), Origin::Succession(address), deadline);
+            cx.call(call, Target::Address(address), Origin::RecoveryFollower(address), deadline);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::rpc::Request;
 
 /// What follows from the kind of a forwarded request.
 #[derive(Clone, Copy, Debug)]
-pub struct Handling {
+pub struct DispatchPolicy {
     /// Its route, if it is an HTTP request.
     pub route: Route,
     /// Whether it is refused when it has waited for too long, so that its sender can ask another server.
@@ -17,13 +17,13 @@ pub struct Handling {
     /// Whether it may wait for a thread that evaluates costly reads.
     pub may_be_costly: bool,
     /// Where it runs.
-    pub thread: Thread,
+    pub thread: Executor,
 }
 
 /// The agent's thread executes changes and sends responses, so a request for one key saves two thread switches there.
 /// Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Thread {
+pub enum Executor {
     /// On the agent's thread, and without a task unless it has to wait.
     Inline,
     /// In a task on the agent's thread.
@@ -32,7 +32,7 @@ pub enum Thread {
     Edge,
 }
 
-impl Handling {
+impl DispatchPolicy {
     /// `has_backlog` says whether responses wait on the connection of the request.
     pub fn of(request: &Request, has_backlog: impl FnOnce() -> bool) -> Self {
         let Request::Http(http) = request else {
@@ -40,7 +40,7 @@ impl Handling {
                 route: Route::NONE,
                 may_refuse: false,
                 may_be_costly: false,
-                thread: Thread::Edge,
+                thread: Executor::Edge,
             };
         };
         let (route, changes) = (http.route(), request.changes());
@@ -48,13 +48,13 @@ impl Handling {
         // A request that may be repeated although its method changes something waits for a lock.
         let may_wait = http.method.changes() || route.may_block(&http.query);
         let thread = if route.cost != Cost::Key || SHORT_QUERY_LEN <= http.query.len() {
-            Thread::Edge
+            Executor::Edge
         } else if changes {
-            Thread::Agent
+            Executor::Agent
         } else if may_be_costly || may_wait || has_backlog() {
-            Thread::Edge
+            Executor::Edge
         } else {
-            Thread::Inline
+            Executor::Inline
         };
         Self {
             route,
@@ -81,12 +81,12 @@ fn only_a_request_for_one_key_that_does_not_wait_runs_on_the_thread_of_the_agent
     use tribune_api::http::{Method, OwnedRequest};
 
     let cases = [
-        (Method::Get, "/v1/kv/a", "", false, Thread::Inline, true),
-        (Method::Get, "/v1/kv/a", "", true, Thread::Edge, true),
-        (Method::Get, "/v1/kv/a", "index=7", false, Thread::Edge, true),
-        (Method::Get, "/v1/catalog/nodes", "", false, Thread::Edge, true),
-        (Method::Put, "/v1/kv/a", "", true, Thread::Agent, false),
-        (Method::Get, "/v1/operator/raft/configuration", "", false, Thread::Edge, false),
+        (Method::Get, "/v1/kv/a", "", false, Executor::Inline, true),
+        (Method::Get, "/v1/kv/a", "", true, Executor::Edge, true),
+        (Method::Get, "/v1/kv/a", "index=7", false, Executor::Edge, true),
+        (Method::Get, "/v1/catalog/nodes", "", false, Executor::Edge, true),
+        (Method::Put, "/v1/kv/a", "", true, Executor::Agent, false),
+        (Method::Get, "/v1/operator/raft/configuration", "", false, Executor::Edge, false),
     ];
     for (method, path, query, has_backlog, thread, may_refuse) in cases {
         let request = Request::Http(OwnedRequest {
@@ -98,7 +98,7 @@ fn only_a_request_for_one_key_that_does_not_wait_runs_on_the_thread_of_the_agent
             query_source: tribune_api::query::QuerySource::default(),
             remote: None,
         });
-        let handling = Handling::of(&request, || has_backlog);
-        assert_eq!((handling.thread, handling.may_refuse), (thread, may_refuse), "{path}?{query}");
+        let policy = DispatchPolicy::of(&request, || has_backlog);
+        assert_eq!((policy.thread, policy.may_refuse), (thread, may_refuse), "{path}?{query}");
     }
 }

@@ -118,7 +118,7 @@ pub(crate) enum Origin {
     /// This server, which asks the others before its recovery begins.
     Recovery,
     /// This client agent, which asks the server at this address whether it has a leader.
-    Succession(SocketAddr),
+    RecoveryFollower(SocketAddr),
     /// The leader, which asks an agent that claims the name of a server who it is.
     Namesake,
     /// This server, which asks a member at another address for its disk.
@@ -545,7 +545,7 @@ impl Origin {
             | Self::Checkup(..)
             | Self::Meeting(_)
             | Self::Recovery
-            | Self::Succession(_)
+            | Self::RecoveryFollower(_)
             | Self::Namesake
             | Self::Move(..)
             | Self::Comparison(..)

@@ -26,7 +26,7 @@ use crate::membership::server_tags::Halt;
 /// What this server remembers of recoveries.
 #[derive(Debug)]
 pub(super) struct Generations {
-    survival: Option<Survival>,
+    survival: Option<RecoveryPoint>,
     /// The ids of the contested recoveries, the newest last.
     contested: Vec<ClusterId>,
     /// Whether an operator has told this process to abandon its generation.
@@ -35,7 +35,7 @@ pub(super) struct Generations {
 
 /// The last recovery for which this server had a `peers.json`, and where its log has ended then.
 #[derive(Clone, Copy, Debug)]
-struct Survival(ClusterId, Index);
+struct RecoveryPoint(ClusterId, Index);
 
 /// What this server has to do.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ impl Generations {
         if let Some(cluster) = raft.configuration().cluster()
             && raft.logged_configuration().cluster() != Some(cluster)
         {
-            self.survival = Some(Survival(cluster, raft.last().index));
+            self.survival = Some(RecoveryPoint(cluster, raft.last().index));
             local.save(cx.now(), vec![(SURVIVAL, text(self.survival))]);
         }
     }
@@ -169,13 +169,13 @@ fn later_servers<'a>(
     related(cx).filter(move |it| own.is_some() && own < it.1.recoveries)
 }
 
-impl fmt::Display for Survival {
+impl fmt::Display for RecoveryPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.0, self.1)
     }
 }
 
-impl FromStr for Survival {
+impl FromStr for RecoveryPoint {
     type Err = Damaged;
 
     fn from_str(line: &str) -> Result<Self, Damaged> {

@@ -9,7 +9,7 @@ use super::generations::Verdict;
 use super::halt::Reason;
 use crate::cx::Cx;
 use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
-use crate::identity::recovery_check::ClusterView;
+use crate::identity::recovery_check::RaftStatus;
 use crate::local::LocalSync;
 use crate::rpc::{IncomingId, Reply, RpcError};
 
@@ -35,12 +35,12 @@ impl Server {
     }
 
     /// What this server tells another one that is about to begin a recovery.
-    pub(crate) fn cluster_view(&self, cx: &Cx) -> Option<ClusterView> {
+    pub(crate) fn cluster_view(&self, cx: &Cx) -> Option<RaftStatus> {
         let cluster = self.consensus.cluster()?;
         let voters = self.raft().configuration().voters.keys().copied().collect();
         let (has_leader, has_halted) =
             (self.consensus.has_leader(cx.now()), self.raft().is_halted());
-        Some(ClusterView { cluster, has_leader, voters, has_halted })
+        Some(RaftStatus { cluster, has_leader, voters, has_halted })
     }
 
     /// No other server has objected to the recovery of this one.

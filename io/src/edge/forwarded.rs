@@ -21,7 +21,7 @@ use tribune_base::id::ServerId;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_core::admission::{Claim, Origin};
-use tribune_core::request::forwarded::{Handling, Thread};
+use tribune_core::request::forwarded::{DispatchPolicy, Executor};
 use tribune_core::request::{IncomingRequest, Requester};
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
@@ -90,8 +90,8 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         let (request, tracking) = forward.request.detach();
-        let Handling { route, may_refuse, may_be_costly, thread } =
-            Handling::of(&request, || responses.has_backlog());
+        let DispatchPolicy { route, may_refuse, may_be_costly, thread } =
+            DispatchPolicy::of(&request, || responses.has_backlog());
         let forward = Forward { request, ..forward };
         let sender = Sender { id: from, peer, wait, tracking };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
@@ -114,10 +114,10 @@ impl ForwardedRequests {
         });
         // Most reads need no task. One that has to wait gets its waker when the task first runs.
         let at_once = &mut Context::from_waker(Waker::noop());
-        if thread == Thread::Inline && answer.as_mut().poll(at_once).is_ready() {
+        if thread == Executor::Inline && answer.as_mut().poll(at_once).is_ready() {
             return;
         }
-        let runtime = if thread == Thread::Edge { &self.edge } else { &Handle::current() };
+        let runtime = if thread == Executor::Edge { &self.edge } else { &Handle::current() };
         let task = self.tasks.spawn_on(answer, runtime);
         *self.counts.entry(from).or_default() += 1;
         self.running.insert(id, (from, task));

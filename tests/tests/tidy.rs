@@ -105,8 +105,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "sim",
         &[
-            "acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "state",
-            "wal", "xds",
+            "acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "shell",
+            "state", "wal", "xds",
         ],
         &[
             "bytes",
@@ -123,6 +123,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "turmoil",
         ],
     ),
+    ("sim/shell", &["api", "base", "core", "local", "raft", "state"], &["bytes"]),
     (
         "server/client",
         &["base", "io", "local"],
@@ -366,6 +367,28 @@ fn only_the_own_work_of_servers_is_proposed_without_a_caller() {
         .filter(|it| fs::read_to_string(it).unwrap().contains(permits))
         .collect();
     assert_eq!(found, [root().join("core/src/server/leadership.rs")]);
+}
+
+/// The compiler makes a shell handle each output and job. It cannot make it send each input.
+#[test]
+fn each_input_of_the_shell_is_simulated_or_a_stated_gap() {
+    let code_in = |folder| -> String {
+        files_below(&root().join(folder), "rs").iter().map(|it| product_code(it)).collect()
+    };
+    let (production, level_a) = (code_in("io/src"), code_in("sim/src/world"));
+    let readme = fs::read_to_string(root().join("sim/README.md")).unwrap();
+    let gaps = readme.split_once("## Gaps").unwrap().1;
+    let contract = fs::read_to_string(root().join("core/src/shell.rs")).unwrap();
+    let variants = contract.split_once("pub enum ShellInput {").unwrap().1.lines();
+    let names = variants.filter_map(|it| it.strip_prefix("    ")?.split(['(', ' ', ',']).next());
+    let names: Vec<_> = names.filter(|it| it.starts_with(char::is_uppercase)).collect();
+    assert!(names.contains(&"Handshake") && names.contains(&"Hashed"), "{names:?}");
+    for name in names {
+        let input = format!("ShellInput::{name}");
+        assert!(production.contains(&input), "production never sends {input}");
+        let is_gap = gaps.contains(&format!("`{name}`"));
+        assert!(level_a.contains(&input) != is_gap, "{input} is either simulated or a gap");
+    }
 }
 
 #[test]

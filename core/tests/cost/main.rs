@@ -139,8 +139,9 @@ fn followers_and_a_replay_apply_a_transaction_without_building_its_results() {
         world.run(secs(2));
     });
     assert!(has_key(&world));
-    // The state, and the entry that has written it.
-    assert!(replay.bytes_max < 6 << 20, "{replay:?}");
+    // Besides the log that the disk has read: the state, and the entry that has written it.
+    let log_len = 2_000 * value.len() as u64;
+    assert!(replay.bytes_max - log_len < 6 << 20, "{replay:?}");
 }
 
 #[test]

@@ -15,11 +15,11 @@ use tribune_core::shell::Start;
 use tribune_core::{
     Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
 };
+use tribune_shell::exchange::{Progress, advance, environment};
 use tribune_state::kv_history::Rule;
 use tribune_state::{Format, Registration, Service, mass_failure};
 
 use crate::sample::Sample;
-use crate::world::exchange::{Progress, advance, environment};
 use crate::world::{secs, server_config, write_call};
 
 /// The secret of the management token.

@@ -17,7 +17,7 @@ use crate::time::SimTime;
 
 /// The disk of one host.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Disk {
+pub struct Disk {
     hard_state: HardState,
     /// The durable entries. Invariant: contiguous.
     entries: VecDeque<Entry>,
@@ -39,49 +39,49 @@ pub(crate) struct Disk {
     /// The entries that earlier disks of this host had confirmed.
     wiped: Vec<LogId>,
     /// The stored members of the pool.
-    pub(crate) members: Vec<SocketAddr>,
+    pub members: Vec<SocketAddr>,
     /// The saved cache of a client agent.
-    pub(crate) cache: Option<Bytes>,
+    pub cache: Option<Bytes>,
     /// The content of `peers.json`.
-    pub(crate) peers: Option<String>,
+    pub peers: Option<String>,
     /// Whether the log needs a repair.
-    pub(crate) is_incomplete: bool,
+    pub is_incomplete: bool,
     /// The number of flushes so far, from which their latencies are drawn.
-    pub(crate) flushes: u64,
+    pub flushes: u64,
     /// The disk confirms no flush before this time.
-    pub(crate) stalled_until: SimTime,
+    pub stalled_until: SimTime,
     /// Whether the disk is full. A full disk starts no flush.
-    pub(crate) full: bool,
+    pub full: bool,
 }
 
 /// A durable snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct Saved {
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) bytes: Bytes,
+struct Saved {
+    meta: SnapshotMeta,
+    bytes: Bytes,
 }
 
 impl Disk {
     /// Creates a disk with the first entry of a cluster's log.
-    pub(crate) fn beginning(entry: Entry) -> Self {
+    pub fn beginning(entry: Entry) -> Self {
         let hard_state = HardState { term: entry.id.term, vote: None };
         Self { hard_state, entries: VecDeque::from([entry]), ..Self::default() }
     }
 
     /// Appends a durable entry to the log, before the first start.
-    pub(crate) fn append(&mut self, payload: Payload) {
+    pub fn append(&mut self, payload: Payload) {
         let id = LogId::new(self.hard_state.term, self.last().next());
         self.entries.push_back(Entry { id, payload });
     }
 
     /// Writes a batch, which is not durable until a flush has ended.
-    pub(crate) fn submit(&mut self, batch: Persist) {
+    pub fn submit(&mut self, batch: Persist) {
         self.pending.push_back(batch);
     }
 
     /// Starts a flush of all written batches. Returns false if there are none, if another flush is
     /// in progress, or if the disk is full.
-    pub(crate) fn begin_flush(&mut self) -> bool {
+    pub fn begin_flush(&mut self) -> bool {
         if self.flushing != 0 || self.pending.is_empty() || self.full {
             return false;
         }
@@ -91,7 +91,7 @@ impl Disk {
     }
 
     /// Ends the flush, which makes its batches durable. Returns the last of them.
-    pub(crate) fn end_flush(&mut self) -> Option<PersistSeq> {
+    pub fn end_flush(&mut self) -> Option<PersistSeq> {
         let count = std::mem::take(&mut self.flushing);
         let batches = || self.pending.iter().take(count);
         let first =
@@ -111,13 +111,13 @@ impl Disk {
     }
 
     /// Returns the number of batches that a crash may lose.
-    pub(crate) fn pending(&self) -> usize {
+    pub fn pending(&self) -> usize {
         self.pending.len()
     }
 
     /// Simulates a crash. It loses the batches that were not confirmed, except for the first
     /// `survivors`, which had already reached the disk.
-    pub(crate) fn crash(&mut self, survivors: usize) {
+    pub fn crash(&mut self, survivors: usize) {
         for batch in self.pending.drain(..).take(survivors) {
             self.replaced = None;
             apply(&mut self.hard_state, &mut self.entries, batch);
@@ -127,7 +127,7 @@ impl Disk {
     }
 
     /// Leaves invalid bytes after the end of the log. `is_confirmed`: they are those of the last flush.
-    pub(crate) fn damage(&mut self, is_confirmed: bool) {
+    pub fn damage(&mut self, is_confirmed: bool) {
         self.is_incomplete = true;
         if let Some((from, replaced)) = self.replaced.take().filter(|_| is_confirmed) {
             let kept = self.entries.partition_point(|it| it.id.index < from);
@@ -137,14 +137,14 @@ impl Disk {
     }
 
     /// Replaces the disk of a crashed host by an empty one.
-    pub(crate) fn wipe(&mut self) {
+    pub fn wipe(&mut self) {
         let mut wiped = std::mem::take(&mut self.wiped);
         wiped.extend(self.entries.iter().map(|it| it.id).chain(self.lost.drain(..)));
         *self = Self { wiped, flushes: self.flushes, ..Self::default() };
     }
 
     /// Overwrites some bytes in all entries and snapshots, as faulty memory would have before their checksums.
-    pub(crate) fn overwrite(&mut self, old: &[u8], new: &[u8]) {
+    pub fn overwrite(&mut self, old: &[u8], new: &[u8]) {
         let commands = self.entries.iter_mut().filter_map(|it| match &mut it.payload {
             Payload::Command(bytes) => Some(bytes),
             Payload::Configuration(_) | Payload::Empty => None,
@@ -157,27 +157,28 @@ impl Disk {
     }
 
     /// An agent starts, and confirms the last flush.
-    pub(crate) fn open(&mut self) {
+    pub fn open(&mut self) {
         self.replaced = None;
     }
 
     /// The log has all that damage may have destroyed.
-    pub(crate) fn on_repaired(&mut self) {
+    pub fn on_repaired(&mut self) {
         self.is_incomplete = false;
         self.lost.clear();
     }
 
-    pub(crate) const fn has_lost_entries(&self) -> bool {
+    /// Returns whether damage has destroyed confirmed entries that no repair has replaced yet.
+    pub const fn has_lost_entries(&self) -> bool {
         !self.lost.is_empty()
     }
 
     /// Returns whether the disk has confirmed an entry, and has kept it unless it was damaged or wiped.
-    pub(crate) fn has_confirmed(&self, id: LogId) -> bool {
+    pub fn has_confirmed(&self, id: LogId) -> bool {
         self.holds(id) || self.lost.contains(&id) || self.wiped.contains(&id)
     }
 
     /// Returns what an agent finds when it starts. All entries are encoded and decoded on the way.
-    pub(crate) fn restored(&self, now: SimTime) -> Restored {
+    pub fn restored(&self, now: SimTime) -> Restored {
         let entries = self
             .entries
             .iter()
@@ -200,7 +201,7 @@ impl Disk {
     }
 
     /// Returns all configurations in the log and in the newest snapshot.
-    pub(crate) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
+    pub fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         let log = self.entries.iter().filter_map(|it| match &it.payload {
             Payload::Configuration(it) => Some(&**it),
             Payload::Command(_) | Payload::Empty => None,
@@ -209,7 +210,7 @@ impl Disk {
     }
 
     /// Whether `group` is the newest configuration here, and damage to the last flush would not destroy it.
-    pub(crate) fn keeps(&self, group: &Configuration) -> bool {
+    pub fn keeps(&self, group: &Configuration) -> bool {
         let logged = self.entries.iter().rev().find_map(|it| match &it.payload {
             Payload::Configuration(found) => Some((it.id.index, &**found)),
             Payload::Command(_) | Payload::Empty => None,
@@ -221,46 +222,46 @@ impl Disk {
     }
 
     /// Returns the durable term and vote.
-    pub(crate) const fn hard_state(&self) -> HardState {
+    pub const fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
     /// Returns the durable entries.
-    pub(crate) const fn entries(&self) -> &VecDeque<Entry> {
+    pub const fn entries(&self) -> &VecDeque<Entry> {
         &self.entries
     }
 
     /// Returns the last durable index, in the log or in a snapshot.
-    pub(crate) fn last(&self) -> Index {
+    pub fn last(&self) -> Index {
         let log = self.entries.back().map_or(Index(0), |it| it.id.index);
         log.max(self.covered())
     }
 
     /// Returns the last durable entry, in the log or in a snapshot.
-    pub(crate) fn last_id(&self) -> LogId {
+    pub fn last_id(&self) -> LogId {
         let snapshot = self.snapshots.last().map(|it| it.meta.last);
         self.entries.back().map(|it| it.id).max(snapshot).unwrap_or_default()
     }
 
     /// Returns the last index that a durable snapshot covers.
-    pub(crate) fn covered(&self) -> Index {
+    pub fn covered(&self) -> Index {
         self.snapshots.last().map_or(Index(0), |it| it.meta.last.index)
     }
 
     /// Returns the term of a durable entry.
-    pub(crate) fn term(&self, index: Index) -> Option<Term> {
+    pub fn term(&self, index: Index) -> Option<Term> {
         let first = self.entries.front()?.id.index;
         let at = index.0.checked_sub(first.0)?;
         self.entries.get(usize::try_from(at).ok()?).map(|it| it.id.term)
     }
 
     /// Returns whether a committed entry would survive a crash.
-    pub(crate) fn holds(&self, id: LogId) -> bool {
+    pub fn holds(&self, id: LogId) -> bool {
         id.index <= self.covered() || self.term(id.index) == Some(id.term)
     }
 
     /// Saves a durable snapshot, unless there is a newer one.
-    pub(crate) fn save(&mut self, meta: SnapshotMeta, bytes: Bytes) {
+    pub fn save(&mut self, meta: SnapshotMeta, bytes: Bytes) {
         if self.covered() < meta.last.index {
             self.snapshots.push(Saved { meta, bytes });
             if SNAPSHOTS_MAX < self.snapshots.len() {
@@ -270,7 +271,7 @@ impl Disk {
     }
 
     /// Returns a chunk of the snapshot `last`, and whether it is the last one.
-    pub(crate) fn read(&self, last: LogId, offset: u64, len: u64) -> Option<(Bytes, bool)> {
+    pub fn read(&self, last: LogId, offset: u64, len: u64) -> Option<(Bytes, bool)> {
         let saved = self.snapshots.iter().find(|it| it.meta.last == last)?;
         let end = saved.bytes.len() as u64;
         let (from, to) = (offset.min(end), offset.saturating_add(len).min(end));
@@ -279,7 +280,7 @@ impl Disk {
 
     /// Writes a chunk to the temporary file. Returns false if the chunk does not start at the end
     /// of the file.
-    pub(crate) fn write(&mut self, offset: u64, data: &[u8]) -> bool {
+    pub fn write(&mut self, offset: u64, data: &[u8]) -> bool {
         if offset == 0 {
             self.incoming.clear();
         }
@@ -289,14 +290,14 @@ impl Disk {
     }
 
     /// Makes the temporary file the newest snapshot, and returns its content.
-    pub(crate) fn install(&mut self, meta: SnapshotMeta) -> Bytes {
+    pub fn install(&mut self, meta: SnapshotMeta) -> Bytes {
         let bytes = Bytes::from(std::mem::take(&mut self.incoming));
         self.save(meta, bytes.clone());
         bytes
     }
 
     /// Removes the log up to and including `through`.
-    pub(crate) fn forget(&mut self, through: Index) {
+    pub fn forget(&mut self, through: Index) {
         self.replaced = None;
         while self.entries.front().is_some_and(|it| it.id.index <= through) {
             self.entries.pop_front();
@@ -304,19 +305,20 @@ impl Disk {
     }
 
     /// Whether the server has stored that it has run at this address.
-    pub(crate) fn has_run_at(&self, address: &str) -> bool {
+    pub fn has_run_at(&self, address: &str) -> bool {
         let file = self.files.get(&format!("{SERVER_DIRECTORY}/addresses"));
         file.is_some_and(|(bytes, _)| {
             String::from_utf8_lossy(bytes).lines().any(|it| it == address)
         })
     }
 
-    pub(crate) fn has_file(&self, name: &str) -> bool {
+    /// Returns whether a file with this name exists.
+    pub fn has_file(&self, name: &str) -> bool {
         self.files.contains_key(name)
     }
 
     /// Saves or removes durable files with registrations.
-    pub(crate) fn save_files(&mut self, now: SimTime, writes: Vec<(String, Option<Bytes>)>) {
+    pub fn save_files(&mut self, now: SimTime, writes: Vec<(String, Option<Bytes>)>) {
         for (name, content) in writes {
             match content {
                 Some(content) => _ = self.files.insert(name, (content, now)),

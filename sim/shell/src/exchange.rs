@@ -7,12 +7,17 @@ use tribune_core::request::{Action, AgentSnapshot, Exchange, Task};
 use tribune_core::{Answer, Uncached, View};
 
 /// Where an exchange has stopped.
+#[derive(Debug)]
 pub enum Progress {
+    /// It waits for the result of this task.
     Execute(Box<Task>),
+    /// It goes on once the agent knows of this request, which only the permissive mode allows.
     Tolerate(String),
+    /// It has ended.
     Respond(Box<Result<Answer, Error>>),
 }
 
+/// The agent as an exchange sees it.
 pub const fn environment(view: &View, now: Instant) -> AgentSnapshot<'_> {
     AgentSnapshot {
         view,

@@ -1,23 +1,21 @@
 //! A machine, its configuration and its disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::time::{Duration, WallTime};
 use tribune_core::join::{Action, Joiner};
-use tribune_core::request::Exchange;
-use tribune_core::rpc::IncomingId;
-use tribune_core::{Agent, Config, Encryption, Input, RequestId, Tracking};
+use tribune_core::{Agent, Config, Encryption};
 use tribune_raft::{self as raft, Payload};
+use tribune_shell::{Disk, Shell};
 use tribune_state::Snapshot;
 use tribune_state::entry::Envelope;
 
 use super::network::Delivery;
 use crate::time::SimTime;
-use crate::world::disk::Disk;
 
 /// A machine. Its number in the network is its address, so no address is used twice.
 #[derive(Debug)]
@@ -43,17 +41,14 @@ pub(super) struct Machine {
 /// A running agent with its shell.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) agent: Box<Agent>,
+    pub(super) shell: Shell<Requester>,
     /// Unique in the network. It also names the connections that this process opens.
     pub(super) number: u64,
-    pub(super) started: SimTime,
     pub(super) joiner: Joiner,
     /// When the timer fires. Timer events for other times are obsolete.
     pub(super) timer: SimTime,
     /// While it is frozen: what has arrived.
     pub(super) backlog: Option<Vec<Delivery>>,
-    /// The requests without a reply. Those over HTTP have an exchange.
-    pub(super) requests: BTreeMap<RequestId, (Requester, Option<Exchange<'static>>)>,
 }
 
 /// Who waits for the reply to a request.
@@ -62,8 +57,6 @@ pub(super) enum Requester {
     Joiner(Action),
     /// A client that writes the key with this number.
     Writer(u64),
-    /// Another agent.
-    Forwarder(IncomingId, Option<Tracking>),
     Operator,
     /// The operator, who asks for the findings.
     Diagnosis,
@@ -96,7 +89,7 @@ impl Machine {
     }
 
     pub(super) fn agent(&self) -> Option<&Agent> {
-        self.process.as_ref().map(|it| &*it.agent)
+        self.process.as_ref().map(|it| &*it.shell.agent)
     }
 
     /// Whether it runs, and is not frozen.
@@ -162,21 +155,6 @@ impl Machine {
             kv_replication: None,
             started: wall(now),
         }
-    }
-}
-
-impl Process {
-    /// The reading of its clock, which goes on during a freeze.
-    pub(super) fn clock(&self, now: SimTime) -> Instant {
-        Instant::START + now.since(self.started)
-    }
-
-    /// The input for the agent. The cancellation of a forwarded request becomes that of its own request.
-    pub(super) fn cancellation(&mut self, input: Input) -> Input {
-        let Input::CallCancelled(call) = input else { return input };
-        let is_it = |it: &Requester| matches!(it, Requester::Forwarder(id, _) if *id == call);
-        let request = self.requests.extract_if(.., |_, it| is_it(&it.0)).next();
-        request.map_or(input, |it| Input::Cancel(it.0))
     }
 }
 

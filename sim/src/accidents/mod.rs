@@ -8,8 +8,8 @@
 //! | module | part |
 //! | --- | --- |
 //! | `machine` | a machine, its configuration and its disk |
-//! | `network` | the shell of all agents, and the traffic between them |
-//! | `requests` | the requests of clients, of the operator and of other agents |
+//! | `network` | the [shells](tribune_shell) of all agents, and the traffic between them |
+//! | `requests` | the requests of clients and of the operator |
 //! | `operator` | faults, writes, and the steps of the manual |
 //! | `scenarios` | each accident, with its invariants |
 //! | `recoveries` | the same for needed and mistaken recoveries |

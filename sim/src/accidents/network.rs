@@ -1,10 +1,9 @@
-//! The shell of all agents, and the traffic between them. A connection loses nothing.
+//! The machines of all agents, and the traffic between them. A connection loses nothing.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tribune_api::diagnosis::Finding;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::rng::Rng;
@@ -12,10 +11,11 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::join::{Action, Joiner, RetryPolicy, Settings, Source};
 use tribune_core::rpc::{self, Channel, IncomingId, Kinship, Peer, Role, RpcError};
 use tribune_core::security::{Security, TlsStatus};
-use tribune_core::shell::{Job, ShellInput, Start};
-use tribune_core::{Agent, Call, Event, Input, Output, PoolKind, recovery};
+use tribune_core::shell::{ShellInput, Start};
+use tribune_core::{Agent, Call, Event, Input, PoolKind};
 use tribune_raft as raft;
-use tribune_state::{Format, Store};
+use tribune_shell::{Effect, Shell};
+use tribune_state::Format;
 
 use super::machine::{
     DATACENTER, Machine, Process, Requester, gossip_address, ip, number_of, wall,
@@ -49,8 +49,8 @@ pub(super) struct Network {
     flush_max: Duration,
     /// The calls without a response: the machines of the caller and of the recipient.
     calls: BTreeMap<IncomingId, (usize, usize)>,
-    /// The last number of a process or a request.
-    pub(super) serial: u64,
+    /// The last number of a process.
+    serial: u64,
 }
 
 /// What reaches a machine.
@@ -102,13 +102,6 @@ impl Network {
         if machine.process.is_some() {
             return;
         }
-        // A copy of a disk lacks what its original had not flushed.
-        machine.disk.crash(0);
-        machine.disk.open();
-        let mut restored = machine.disk.restored(self.now);
-        restored.recover = machine.disk.peers.as_ref().map(|it| {
-            recovery::configuration(it, &restored.raft, machine.id).expect("peers.json is valid")
-        });
         let config = machine.config(n, &self.raft, self.now);
         let tls = TlsStatus { verify_server_hostname: self.is_secure, ..TlsStatus::default() };
         let start = Start {
@@ -122,7 +115,7 @@ impl Network {
             security: Some(Security { tls, ..Security::default() }),
             cache: None,
         };
-        let agent = Box::new(Agent::start(config, restored, start).agent);
+        let shell = Shell::start(self.now, config, &mut machine.disk, start);
         let retry = RetryPolicy { interval: Duration::from_secs(5), intervals_max: 0 };
         let settings = Settings {
             is_client: !machine.is_server(),
@@ -134,13 +127,11 @@ impl Network {
         machine.refusal = None;
         machine.findings.clear();
         machine.process = Some(Process {
-            agent,
+            shell,
             number: self.serial,
-            started: self.now,
             joiner: Joiner::new(settings, Instant::START),
             timer: SimTime::NEVER,
             backlog: None,
-            requests: BTreeMap::new(),
         });
         self.note(n, || "starts".to_owned());
         self.step(n, None);
@@ -213,7 +204,8 @@ impl Network {
     pub(super) fn transfer(&mut self, leader: usize, to: usize) {
         let to = self.machines[to].id.into();
         if let Some(process) = &mut self.machines[leader].process {
-            _ = process.agent.transfer(process.clock(self.now), Some(to));
+            let now = process.shell.clock(self.now);
+            _ = process.shell.agent.transfer(now, Some(to));
             self.step(leader, None);
         }
     }
@@ -236,40 +228,33 @@ impl Network {
                 self.step(n, Some(Input::Persisted(seq)));
             }
             Delivery::Forward(id, wait, forward) => {
-                self.step(n, None);
-                self.on_forward(n, id, wait, *forward);
-                self.step(n, None);
+                self.step_with(n, |shell| shell.on_forward(id, wait, *forward));
             }
             Delivery::Timer(_) | Delivery::For(..) | Delivery::Flushed(_) => {}
         }
     }
 
-    /// Runs one round of the shell's loop.
-    pub(super) fn step(&mut self, n: usize, input: Option<Input>) {
-        let Some(process) = &mut self.machines[n].process else { return };
-        let now = process.clock(self.now);
-        process.agent.handle_shell(now, ShellInput::WallClock(wall(self.now)));
-        if process.agent.poll_timeout() <= now {
-            process.agent.handle_timeout(now);
-        }
-        if let Some(input) = input {
-            let input = process.cancellation(input);
-            process.agent.handle(now, input);
-        }
-        while let Some(process) = &mut self.machines[n].process {
-            if let Some(output) = process.agent.poll_output() {
-                self.execute(n, output);
-            } else if let Some(job) = process.agent.poll_job() {
-                match job {
-                    Job::Hash(job) => {
-                        process.agent.handle_shell(now, ShellInput::Hashed(job.run()));
-                    }
-                    Job::SaveCache(_) => unreachable!("no agent saves its cache"),
-                }
+    fn step(&mut self, n: usize, input: Option<Input>) {
+        self.step_with(n, |shell| {
+            if let Some(input) = input {
+                shell.handle(input);
+            }
+        });
+    }
+
+    /// Runs one round of the shell's loop, in which `act` gives it an input.
+    pub(super) fn step_with(&mut self, n: usize, act: impl FnOnce(&mut Shell<Requester>)) {
+        let Some(Process { shell, .. }) = &mut self.machines[n].process else { return };
+        let now = shell.clock(self.now);
+        shell.wake(self.now, wall(self.now));
+        act(shell);
+        while let Machine { disk, process: Some(process), .. } = &mut self.machines[n] {
+            if let Some(effect) = process.shell.poll(disk) {
+                self.execute(n, effect);
             } else if let Some(action) = process.joiner.poll(now) {
                 self.join(n, action);
             } else {
-                let next = process.agent.poll_timeout().min(process.joiner.poll_timeout());
+                let next = process.shell.agent.poll_timeout().min(process.joiner.poll_timeout());
                 let at = self.now
                     + next.since(now).clamp(Duration::from_micros(1), Duration::from_secs(60));
                 if at < process.timer {
@@ -290,57 +275,48 @@ impl Network {
                 source.call(PoolKind::Lan, told.iter().map(|it| gossip_address(*it)).collect())
             }
         };
-        self.submit(n, Requester::Joiner(action), call);
+        if let Some(process) = &mut self.machines[n].process {
+            process.shell.submit(Requester::Joiner(action), call);
+        }
     }
 
-    fn execute(&mut self, n: usize, output: Output) {
+    fn execute(&mut self, n: usize, effect: Effect<Requester>) {
         let connection = self.machines[n].process.as_ref().map_or(0, |it| it.number);
         let (id, peer) = (ServerId::from(self.machines[n].id), self.peer(n));
-        match output {
-            Output::Packet { pool, to, bytes: packet } => {
+        match effect {
+            Effect::Packet { pool, to, bytes: packet } => {
                 self.send(n, to, Input::Packet { pool, from: gossip_address(n), packet });
             }
-            Output::Send { to, message } => {
+            Effect::Send { to, message } => {
                 let to = to.parse().expect("an address");
                 if number_of(to).is_some_and(|it| self.kinship(n, it) == Some(Kinship::Own)) {
                     self.send(n, to, Input::Message { from: id, peer, message });
                 }
             }
-            Output::Call { to, id, wait, call } => {
+            Effect::Call { to, id, wait, call } => {
                 self.call(n, &to, IncomingId { connection, call: id }, wait, call);
             }
-            Output::CancelCall { to, id, .. } => {
+            Effect::CancelCall { to, id } => {
                 let id = IncomingId { connection, call: id };
                 if self.calls.remove(&id).is_some() {
                     self.send(n, to.parse().expect("an address"), Input::CallCancelled(id));
                 }
             }
-            Output::Respond { to, result } => self.respond(to, result),
-            Output::Reply { id, result } => self.on_reply(n, id, result),
-            Output::Event(event) => self.on_event(n, &event),
-            Output::Stop => {
+            Effect::Respond { to, result } => self.respond(to, result),
+            Effect::Finished(requester, result) => self.finish(n, requester, result),
+            Effect::Event(event) => self.on_event(n, &event),
+            Effect::Stop => {
                 let refusal = self.machines[n].agent().and_then(Agent::refusal).map(str::to_owned);
                 self.note(n, || format!("{refusal:?}"));
                 self.machines[n].refusal = refusal;
                 self.crash(n);
             }
-            Output::Persist(batch) => {
-                self.machines[n].disk.submit(batch);
-                self.flush(n);
+            Effect::Logged => self.flush(n),
+            // The agent gets the result after all outputs of this step, as in production.
+            Effect::Completed(input) => {
+                self.heap.push(self.now, (n, Delivery::For(connection, Box::new(input))));
             }
-            Output::ForgetLog { through } => self.machines[n].disk.forget(through),
-            Output::Recovered => self.machines[n].disk.peers = None,
-            Output::Save { .. }
-            | Output::SaveSnapshot { .. }
-            | Output::ReadSnapshot { .. }
-            | Output::WriteSnapshot { .. }
-            | Output::InstallSnapshot(_) => self.use_files(n, output),
-            Output::Probe { .. }
-            | Output::Keyring { .. }
-            | Output::Render(_)
-            | Output::RunCheck { .. }
-            | Output::StopCheck { .. }
-            | Output::Engine(_) => unreachable!("no accident leads to {output:?}"),
+            Effect::Unmodelled(output) => unreachable!("no accident leads to {output:?}"),
         }
     }
 
@@ -353,46 +329,11 @@ impl Network {
         }
     }
 
-    #[allow(clippy::wildcard_enum_match_arm)] // `execute` names these outputs.
-    fn use_files(&mut self, n: usize, output: Output) {
-        let Machine { disk, process: Some(process), .. } = &mut self.machines[n] else { return };
-        let input = match output {
-            Output::Save { seq, writes } => {
-                disk.save_files(self.now, writes);
-                Input::Saved(seq)
-            }
-            Output::SaveSnapshot { meta, snapshot } => {
-                let bytes = Bytes::from(snapshot.to_chunks().concat());
-                let len = bytes.len() as u64;
-                disk.save(meta.clone(), bytes);
-                Input::SnapshotSaved { meta, len }
-            }
-            Output::ReadSnapshot { to, last, offset, len } => {
-                Input::SnapshotRead { to, last, offset, piece: disk.read(last, offset, len) }
-            }
-            Output::WriteSnapshot { last, offset, data } => {
-                assert!(disk.write(offset, &data), "a snapshot has a gap");
-                Input::SnapshotWritten { last, end: offset + data.len() as u64 }
-            }
-            Output::InstallSnapshot(meta) => {
-                let last = meta.last;
-                let store = Store::restore([disk.install(meta)]).expect("the snapshot is whole");
-                Input::SnapshotInstalled { last, store: Box::new(store) }
-            }
-            _ => unreachable!("{output:?} uses no file"),
-        };
-        // The agent gets the result after all outputs of this step, as in production.
-        self.heap.push(self.now, (n, Delivery::For(process.number, Box::new(input))));
-    }
-
     fn on_event(&mut self, n: usize, event: &Event) {
         if let Event::Found(finding) = event {
             self.halts +=
                 u64::from(self.machines[n].is_halted() && finding.kind.starts_with("server_"));
             self.machines[n].findings.insert(finding.kind.clone());
-        }
-        if *event == Event::LogRepaired {
-            self.machines[n].disk.on_repaired();
         }
         if !matches!(event, Event::SnapshotSaved { .. } | Event::Agent(_)) {
             self.note(n, || format!("{event:?}"));
@@ -464,7 +405,8 @@ impl Network {
             && let Some(caller) = &mut self.machines[from].process
         {
             let handshake = ShellInput::Handshake { address: Arc::clone(address), clusters };
-            caller.agent.handle_shell(caller.clock(self.now), handshake);
+            let now = caller.shell.clock(self.now);
+            caller.shell.agent.handle_shell(now, handshake);
         }
         let is_related = self.kinship(from, to).is_some_and(|it| call.kinship() <= it);
         if !is_related || socket.port() == 0 || !self.peer(to).is_in(&call.route().recipients) {
@@ -477,7 +419,7 @@ impl Network {
         }
     }
 
-    pub(super) fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
+    fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
         if let Some((caller, _)) = self.calls.remove(&id).filter(|it| self.is_linked(it.0, it.1)) {
             let input = Box::new(Input::Response { id: id.call, result });
             self.heap.push(self.now + LATENCY, (caller, Delivery::For(id.connection, input)));

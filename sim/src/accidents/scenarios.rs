@@ -3,13 +3,13 @@
 use tribune_core::Agent;
 use tribune_gossip::Status;
 use tribune_raft::Payload;
+use tribune_shell::Disk;
 use tribune_state::restore::Part;
 
 use super::Accident;
 use super::machine::{ip, server_address};
 use super::operator::{Checked, Datacenter};
 use super::requests::value;
-use crate::world::disk::Disk;
 
 impl Datacenter {
     pub(super) fn have(&mut self, accident: Accident) -> Checked {

@@ -8,10 +8,10 @@ use tribune_base::cbor;
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
 use tribune_base::id::{Index, Term};
 use tribune_raft::{Entry, Payload, Persist};
+use tribune_shell::Disk;
 
 use super::{Report, Truth};
 use crate::choice::mix;
-use crate::world::disk::Disk;
 
 #[derive(Debug)]
 pub(crate) struct Matching {

@@ -53,12 +53,12 @@ use tribune_base::time::Instant;
 use tribune_core::subscription::LocalViews;
 use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
+use tribune_shell::Disk;
 use tribune_state::Snapshot;
 
 use crate::plan::Plan;
 use crate::time::{Clock, SimTime};
 use crate::workload::{Action, Local};
-use crate::world::disk::Disk;
 
 pub use self::kv::{ClientRequest, Observation, Outcome};
 pub(crate) use self::kv::{base64, leaves_doubt};

@@ -4,9 +4,9 @@
 
 use tribune_base::id::Index;
 use tribune_raft::HardState;
+use tribune_shell::Disk;
 
 use super::{After, Before, Report};
-use crate::world::disk::Disk;
 
 #[derive(Debug)]
 pub(crate) struct Monotone {

@@ -3,9 +3,9 @@
 
 use tribune_base::id::{Index, Term};
 use tribune_raft::{Appended, Message};
+use tribune_shell::Disk;
 
 use super::{After, Report};
-use crate::world::disk::Disk;
 
 pub(crate) fn check(report: &mut Report, it: &After<'_>, message: &Message, disk: &Disk) {
     let (id, durable) = (it.id(), disk.hard_state());

@@ -3,9 +3,9 @@
 
 use tribune_base::id::ServerId;
 use tribune_raft::Configuration;
+use tribune_shell::Disk;
 
 use super::{After, Before, Report, Truth, host_of};
-use crate::world::disk::Disk;
 
 /// Checks the disks when a server is the first to apply a committed entry. `group` is the committed
 /// configuration.

@@ -3,10 +3,10 @@
 
 use tribune_base::id::Index;
 use tribune_raft::SnapshotMeta;
+use tribune_shell::Disk;
 use tribune_state::Snapshot;
 
 use super::{Oracle, Report, Truth};
-use crate::world::disk::Disk;
 
 impl Oracle {
     /// Checks a state that a server is about to save, or has just installed.

@@ -11,8 +11,8 @@ use tribune_base::time::Duration;
 use tribune_core::{Agent, Config, Output, PoolKind, Restored};
 use tribune_gossip::{Change, Status};
 use tribune_raft::{Configuration, Entry, Payload};
+use tribune_shell::Disk;
 
-use super::disk::Disk;
 use super::fault::Ending;
 use super::host::config::pool_address;
 use super::{Event, Host, Operation, World};

@@ -5,8 +5,8 @@
 use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::Duration;
 use tribune_raft::{Entry, Payload};
+use tribune_shell::Disk;
 
-use super::disk::Disk;
 use super::host::config;
 use super::{Host, Operation, Subject, World};
 use crate::plan::Target;

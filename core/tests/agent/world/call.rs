@@ -7,9 +7,8 @@ use tribune_core::Input;
 use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Peer, Recipient, RpcError};
 use tribune_core::shell::ShellInput;
 
-use super::net::Net;
 use super::request::http_request;
-use super::{Arrival, Sent, World};
+use super::{Sent, World};
 
 impl World {
     /// Delivers a request to `at` that the server `from` has forwarded to `datacenter`.
@@ -18,56 +17,7 @@ impl World {
         let request = rpc::Request::Http(http_request(Method::Get, target, ""));
         let id = IncomingId { connection: self.connection_of(from), call: CallId(u64::MAX) };
         let wait = Duration::from_secs(10);
-        self.handle_forwarded(at, id, wait, Forward { request, recipient });
-    }
-
-    /// Handles a request that another agent has forwarded, as the shell does.
-    pub(super) fn handle_forwarded(
-        &mut self,
-        name: &str,
-        call: IncomingId,
-        wait: Duration,
-        forward: Forward,
-    ) {
-        let id = self.next_request();
-        let host = self.hosts.get_mut(name).unwrap();
-        if let Some(backlog) = &mut host.backlog {
-            return backlog.push(Arrival::Forward { id: call, wait, forward });
-        }
-        let view = host.agent.as_ref().expect("the agent is running").view();
-        let Forward { request, recipient } = forward;
-        if let Err(error) = recipient.check(&view) {
-            return self.respond_to(name, call, Err(error));
-        }
-        host.forwarded.insert(id, call);
-        self.handle_request(name, id, request, Some((&recipient, wait)));
-    }
-
-    /// Sends the result of a call to the agent that made it.
-    pub(super) fn respond_to(
-        &mut self,
-        name: &str,
-        call: IncomingId,
-        result: Result<rpc::Reply, RpcError>,
-    ) {
-        let address = self.address(&self.callers[call.connection as usize].0);
-        let (now, from) = (self.now, self.id(name));
-        let mut net = Net {
-            losses: &mut self.losses,
-            datacenter: self.hosts[name].datacenter,
-            messages: &mut self.messages,
-            packets: &mut self.packets,
-        };
-        net.send(now, from, &address, Sent::Response { id: call, result });
-    }
-
-    /// Cancels the forwarded requests whose calls `which` selects.
-    fn cancel_forwarded(&mut self, name: &str, which: impl Fn(&IncomingId) -> bool) {
-        let host = self.hosts.get_mut(name).unwrap();
-        let cancelled: Vec<_> = host.forwarded.extract_if(.., |_, it| which(it)).collect();
-        for (id, _) in cancelled {
-            self.input(name, Input::Cancel(id));
-        }
+        self.step(at, move |it| it.on_forward(id, wait, Forward { request, recipient }));
     }
 
     /// The id of the connections that an agent opens until its next restart.
@@ -97,7 +47,7 @@ impl World {
                 self.report_handshake(id, to, &name);
                 self.pending.insert(id, name.clone());
                 if let rpc::Call::Forward(forward) = call {
-                    self.handle_forwarded(&name, id, wait, forward);
+                    self.step(&name, move |it| it.on_forward(id, wait, forward));
                 } else {
                     self.input(&name, Input::Call { id, peer: Peer::UNPROVEN, call });
                 }
@@ -105,7 +55,6 @@ impl World {
             (Sent::Call { id, .. }, None) => self.respond(id, Err(RpcError::Unsent)),
             (Sent::Cancel(id), Some(name)) => {
                 self.pending.remove(&id);
-                self.cancel_forwarded(&name, |it| *it == id);
                 self.input(&name, Input::CallCancelled(id));
             }
             (Sent::Response { id, result }, Some(_)) if self.pending.remove(&id).is_some() => {
@@ -119,8 +68,8 @@ impl World {
     fn report_handshake(&mut self, id: IncomingId, address: &str, name: &str) {
         let clusters = self.agent(name).clusters().to_vec();
         let caller = self.hosts.get_mut(&self.callers[id.connection as usize].0).unwrap();
-        if let Some(agent) = &mut caller.agent {
-            agent.handle_shell(
+        if let Some(shell) = &mut caller.shell {
+            shell.agent.handle_shell(
                 self.now,
                 ShellInput::Handshake { address: address.into(), clusters },
             );
@@ -143,7 +92,7 @@ impl World {
         }
         let (name, incarnation) = self.callers[id.connection as usize].clone();
         let host = &self.hosts[&name];
-        if host.incarnation == incarnation && host.agent.is_some() && !host.stopped {
+        if host.incarnation == incarnation && host.shell.is_some() && !host.stopped {
             self.input(&name, Input::Response { id: id.call, result });
         }
     }
@@ -152,7 +101,6 @@ impl World {
     pub fn break_connection(&mut self, at: &str, to: &str) {
         let connection = self.connection_of(at);
         self.break_calls(|id, name| id.connection == connection && name == to);
-        self.cancel_forwarded(to, |it| it.connection == connection);
         self.input(to, Input::ConnectionClosed { connection });
     }
 

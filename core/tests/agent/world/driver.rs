@@ -1,15 +1,16 @@
-//! The event loop: advances time, delivers inputs and executes outputs.
+//! The event loop: advances time, delivers inputs and executes effects.
 
 use std::net::IpAddr;
 
 use tribune_api::http::Response;
 use tribune_base::id::ServerId;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::rpc::IncomingId;
-use tribune_core::{Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
+use tribune_core::{Answer, Event, Input, PoolKind, Reply, RequestId};
+use tribune_shell::{Effect, Shell};
 
 use super::net::Net;
-use super::{Arrival, Host, Sent, World};
+use super::{Host, Sent, World};
 
 impl World {
     /// Advances time in steps of one millisecond, and skips those in which nothing is due.
@@ -22,10 +23,10 @@ impl World {
             let idle = self.next_event().min(end).since(self.now).as_nanos().div_ceil(1_000_000);
             self.now = self.now + Duration::from_millis(idle.max(1) as u64);
             for name in self.names() {
-                let Host { agent: Some(agent), backlog: None, .. } = &self.hosts[&name] else {
+                let Host { shell: Some(shell), backlog: None, .. } = &self.hosts[&name] else {
                     continue;
                 };
-                if agent.poll_timeout() <= self.now {
+                if shell.agent.poll_timeout() <= self.now {
                     self.handle_timeouts(&name);
                 }
             }
@@ -54,7 +55,7 @@ impl World {
     /// The time of the next timeout, delivery or round of joins.
     fn next_event(&self) -> Instant {
         let running = self.hosts.values().filter(|it| it.backlog.is_none());
-        let timeouts = running.filter_map(|it| Some(it.agent.as_ref()?.poll_timeout()));
+        let timeouts = running.filter_map(|it| Some(it.agent()?.poll_timeout()));
         let deliveries =
             [self.messages.front().map(|it| it.0), self.packets.front().map(|it| it.0)];
         let second = Instant::from_start(Duration::from_secs(self.now.since_start().as_secs() + 1));
@@ -70,19 +71,13 @@ impl World {
     /// The running agent that listens at `address`.
     pub(super) fn listener(&self, address: &str) -> Option<String> {
         let (ip, _) = address.rsplit_once(':').unwrap();
-        let up = self.hosts.iter().filter(|(_, it)| it.agent.is_some() && !it.stopped);
+        let up = self.hosts.iter().filter(|(_, it)| it.shell.is_some() && !it.stopped);
         let mut listeners = up.filter(|(_, it)| it.ip() == ip).map(|(name, _)| name.clone());
         listeners.next()
     }
 
     pub fn input(&mut self, name: &str, input: Input) {
-        let now = self.now;
-        let host = self.hosts.get_mut(name).unwrap();
-        if let Some(backlog) = &mut host.backlog {
-            return backlog.push(Arrival::Input(input));
-        }
-        host.agent.as_mut().expect("the agent is running").handle(now, input);
-        self.drain(name);
+        self.step(name, |it| it.handle(input));
     }
 
     /// Handles an agent's timeouts. The disk completes writes at once, which can make another timeout due.
@@ -90,22 +85,23 @@ impl World {
     fn handle_timeouts(&mut self, name: &str) {
         let now = self.now;
         for _ in 0..3 {
-            let agent = self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap();
-            agent.handle_timeout(now);
-            self.drain(name);
-            let next = self.hosts[name].agent.as_ref().unwrap().poll_timeout();
-            if now < next {
+            self.step(name, |_| {});
+            if now < self.agent(name).poll_timeout() {
                 return;
             }
         }
         panic!("{name} still has a timeout due at {now:?}");
     }
 
-    /// Executes all outputs of an agent.
-    pub(super) fn drain(&mut self, name: &str) {
+    /// Runs one round of an agent's loop, in which `act` gives it an input. A paused agent does that later.
+    pub(super) fn step(&mut self, name: &str, act: impl FnOnce(&mut Shell<RequestId>) + 'static) {
         let (id, connection, now) = (self.id(name), self.connection_of(name), self.now);
+        let time = self.time();
         let addresses: Vec<_> = self.callers.iter().map(|it| self.address(&it.0)).collect();
         let host = self.hosts.get_mut(name).unwrap();
+        if let Some(backlog) = &mut host.backlog {
+            return backlog.push(Box::new(act));
+        }
         let mut net = Net {
             losses: &mut self.losses,
             datacenter: host.datacenter,
@@ -113,61 +109,44 @@ impl World {
             packets: &mut self.packets,
         };
         let from: IpAddr = host.ip().parse().unwrap();
-        let Some(agent) = &mut host.agent else { return };
-        let mut finished = Vec::new();
-        while let Some(output) = agent.poll_output() {
-            match output {
-                Output::Persist(batch) => {
-                    host.disk.persist(&batch);
-                    agent.handle(now, Input::Persisted(batch.seq));
+        let shell = host.shell.as_mut().expect("the agent is running");
+        shell.wake(time, WallTime(0) + now.since_start());
+        act(shell);
+        while let Some(effect) = shell.poll(&mut host.disk) {
+            match effect {
+                Effect::Logged => {
+                    host.disk.begin_flush();
+                    shell.handle(Input::Persisted(host.disk.end_flush().unwrap()));
                 }
-                Output::Send { to, message } => net.send(now, id, &to, Sent::Message(message)),
-                Output::Call { to, id: call_id, wait, call } => {
+                Effect::Completed(input) => {
+                    host.installed += u32::from(matches!(input, Input::SnapshotInstalled { .. }));
+                    shell.handle(input);
+                }
+                Effect::Send { to, message } => net.send(now, id, &to, Sent::Message(message)),
+                Effect::Call { to, id: call_id, wait, call } => {
                     let call_id = IncomingId { connection, call: call_id };
                     net.send(now, id, &to, Sent::Call { id: call_id, wait, call });
                 }
-                Output::CancelCall { to, id: call, .. } => {
+                Effect::CancelCall { to, id: call } => {
                     net.send(now, id, &to, Sent::Cancel(IncomingId { connection, call }));
                 }
-                Output::Respond { to, result } => {
+                Effect::Respond { to, result } => {
                     let address = &addresses[to.connection as usize];
                     net.send(now, id, address, Sent::Response { id: to, result });
                 }
-                Output::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
-                Output::Keyring { .. } | Output::Probe { .. } => {} // Both are turned off here.
-                Output::Reply { id, result } => {
+                Effect::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
+                Effect::Finished(request, result) => {
                     if let Ok(Reply::NeedsRejoin(needs_rejoin)) = result {
                         self.needs_rejoin = needs_rejoin;
                     }
-                    finished.push((id, result));
+                    let response = result.map_or_else(Response::from, |it| Answer::from(it).into());
+                    host.replies.insert(request, response);
                 }
-                Output::Render(job) => match job.run(&agent.view(), now, &Uncached) {
-                    Rendered::Answer(answer) => {
-                        let response = Response::from(answer);
-                        finished
-                            .extend(job.ids.iter().map(|id| (*id, Ok(response.clone().into()))));
-                        agent.handle(now, Input::Rendered(job.ids));
-                    }
-                    Rendered::Unchanged(index) => {
-                        agent.handle(now, Input::Unchanged { ids: job.ids, index });
-                    }
-                },
-                output @ (Output::SaveSnapshot { .. }
-                | Output::ReadSnapshot { .. }
-                | Output::WriteSnapshot { .. }
-                | Output::InstallSnapshot(_)) => agent.handle(now, host.disk.snapshot(output)),
-                Output::ForgetLog { through } => host.disk.forget(through),
-                Output::Save { seq, writes } => agent.handle(now, host.disk.save(seq, writes)),
-                Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
-                Output::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
-                Output::Stop => host.stopped = true,
-                Output::Recovered => host.recover = None,
-                Output::RunCheck { .. } | Output::StopCheck { .. } | Output::Event(_) => {}
-                Output::Engine(_) => {}
+                Effect::Event(Event::Conflict { .. }) => host.conflicts += 1,
+                Effect::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
+                Effect::Stop => host.stopped = true,
+                Effect::Event(_) | Effect::Unmodelled(_) => {}
             }
-        }
-        for (id, result) in finished {
-            self.finish(name, id, result);
         }
         if self.hosts[name].stopped {
             self.break_calls(|_, it| it == name);

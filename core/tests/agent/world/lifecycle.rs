@@ -1,28 +1,20 @@
 //! Starting, stopping and pausing agents, and changing their disks and identities.
 
 use tribune_base::id::Uuid;
+use tribune_core::Input;
 use tribune_core::security::Security;
 use tribune_core::shell::Start;
-use tribune_core::{Agent, Input, Restored};
 use tribune_raft as raft;
-use tribune_state::Store;
+use tribune_shell::{Disk, Shell};
 
-use super::{Arrival, Disk, Host, World, plain_start};
+use super::{Host, World, plain_start};
 
 impl World {
     /// Starts an agent from the content of its disk.
     pub fn start(&mut self, name: &str) {
-        let (now, config) = (self.now, self.config(name));
+        let (now, time, config) = (self.now, self.time(), self.config(name));
         let host = self.hosts.get_mut(name).unwrap();
         host.incarnation += 1;
-        let store = match &host.disk.snapshot {
-            Some((_, bytes)) => Store::restore([bytes.clone()]).unwrap(),
-            None => Store::default(),
-        };
-        let mut restored = host.disk.raft.clone();
-        restored.snapshot = host.disk.snapshot.as_ref().map(|(meta, _)| meta.clone());
-        let (recover, files) = (host.recover.clone(), host.disk.files());
-        let restored = Restored { store, raft: restored, recover, files, ..Restored::default() };
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;
@@ -31,8 +23,8 @@ impl World {
             security: self.tls.map(|tls| Security { tls, ..Security::default() }),
             ..plain_start(seed, now)
         };
-        host.agent = Some(Agent::start(config, restored, start).agent);
-        self.drain(name);
+        host.shell = Some(Shell::start(time, config, &mut host.disk, start));
+        self.step(name, |_| {});
     }
 
     /// Starts a client agent called `c<number>`, which has not joined a pool.
@@ -66,7 +58,7 @@ impl World {
 
     /// Crashes an agent. Its disk is kept.
     pub fn stop(&mut self, name: &str) {
-        self.hosts.get_mut(name).unwrap().agent = None;
+        self.hosts.get_mut(name).unwrap().shell = None;
         self.break_calls(|_, it| it == name);
     }
 
@@ -84,29 +76,16 @@ impl World {
     pub fn resume(&mut self, name: &str) {
         let backlog =
             self.hosts.get_mut(name).unwrap().backlog.take().expect("the agent is paused");
-        let now = self.now;
-        self.hosts
-            .get_mut(name)
-            .unwrap()
-            .agent
-            .as_mut()
-            .expect("the agent is running")
-            .handle_timeout(now);
-        self.drain(name);
+        self.step(name, |_| {});
         for arrival in backlog {
-            match arrival {
-                Arrival::Input(input) => self.input(name, input),
-                Arrival::Forward { id, wait, forward } => {
-                    self.handle_forwarded(name, id, wait, forward);
-                }
-            }
+            self.step(name, arrival);
         }
     }
 
     /// Makes a running server doubt the end of its log, as a late heartbeat for its predecessor does.
     #[allow(deprecated, reason = "no input has this effect on a running server")]
     pub fn repair_log(&mut self, name: &str) {
-        self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap().repair_log();
+        self.step(name, |it| it.agent.repair_log());
     }
 
     /// Erases an agent's disk.
@@ -138,19 +117,17 @@ impl World {
 
     /// Makes the leader `name` change the Raft configuration.
     pub fn change_configuration(&mut self, name: &str, change: raft::Change) {
-        let agent = self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap();
-        agent.change_configuration(self.now, change).unwrap();
-        self.drain(name);
+        let now = self.now;
+        self.step(name, move |it| it.agent.change_configuration(now, change).unwrap());
     }
 
-    /// Restarts the given servers with a forced Raft configuration that contains only them.
+    /// Restarts the given servers with a `peers.json` that lists only them.
     pub fn recover(&mut self, names: &[&str]) {
-        let voters = names.iter().map(|it| (self.id(it), self.address(it)));
-        let survivors = raft::Configuration::of_voters(voters);
-        let survivors = raft::Configuration { clusters: Vec::new(), ..survivors };
+        let row = |it: &&str| serde_json::json!({ "id": self.id(it).to_string(), "address": self.address(it) });
+        let peers = names.iter().map(row).collect::<serde_json::Value>().to_string();
         for name in names {
             self.stop(name);
-            self.hosts.get_mut(*name).unwrap().recover = Some(survivors.clone());
+            self.hosts.get_mut(*name).unwrap().disk.peers = Some(peers.clone());
             self.start(name);
         }
     }

@@ -4,9 +4,7 @@
 
 mod call;
 mod config;
-mod disk;
 mod driver;
-pub mod exchange;
 mod lifecycle;
 mod net;
 mod pool;
@@ -21,13 +19,13 @@ use tribune_api::http::Response;
 use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, ServerId, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::rpc::{Forward, IncomingId};
+use tribune_core::rpc::IncomingId;
 use tribune_core::security::TlsStatus;
-use tribune_core::{Agent, Input, RequestId};
+use tribune_core::{Agent, RequestId};
 use tribune_raft as raft;
+use tribune_shell::{Disk, Shell, SimTime};
 
 pub use config::{plain_start, server_config};
-use disk::Disk;
 use net::Losses;
 pub use net::Sent;
 pub use pool::{ALIVE, FAILED, LEFT, alive};
@@ -66,8 +64,6 @@ pub struct World {
     pub forwards: usize,
     /// What the permissive mode has reported.
     pub tolerated: Vec<String>,
-    /// The HTTP requests in progress, which may start again.
-    requests: BTreeMap<RequestId, tribune_core::request::Exchange<'static>>,
     /// The last answer to [`Call::NeedsRejoin`].
     needs_rejoin: bool,
 }
@@ -84,16 +80,14 @@ struct Host {
     is_cut_off: bool,
     /// The agent's node name, if it differs from the host's name.
     alias: Option<String>,
-    /// The Raft configuration that an operator forces at the next start.
-    recover: Option<raft::Configuration>,
     /// `None` while the host is down.
-    agent: Option<Agent>,
+    shell: Option<Shell<RequestId>>,
     is_client: bool,
     disk: Disk,
+    /// How many snapshots of other servers it has installed.
+    installed: u32,
     incarnation: u64,
     replies: BTreeMap<RequestId, Response>,
-    /// Requests that other agents have forwarded, and the calls that brought them.
-    forwarded: BTreeMap<RequestId, IncomingId>,
     stopped: bool,
     conflicts: u32,
     /// The inputs that have arrived during a pause. `None`: the agent is not paused.
@@ -101,10 +95,7 @@ struct Host {
 }
 
 /// An input that waits for a paused agent.
-enum Arrival {
-    Input(Input),
-    Forward { id: IncomingId, wait: Duration, forward: Forward },
-}
+type Arrival = Box<dyn FnOnce(&mut Shell<RequestId>)>;
 
 impl World {
     /// Starts `count` servers that join `n1` and bootstrap a cluster together.
@@ -151,7 +142,6 @@ impl World {
             in_pieces: false,
             forwards: 0,
             tolerated: Vec::new(),
-            requests: BTreeMap::new(),
             needs_rejoin: false,
             replication: BTreeMap::new(),
         };
@@ -161,12 +151,16 @@ impl World {
         world
     }
 
+    fn time(&self) -> SimTime {
+        SimTime(0) + self.now.since_start()
+    }
+
     pub fn names(&self) -> Vec<String> {
         self.hosts.keys().cloned().collect()
     }
 
     pub fn agent(&self, name: &str) -> &Agent {
-        self.hosts[name].agent.as_ref().expect("the agent is running")
+        self.hosts[name].agent().expect("the agent is running")
     }
 
     /// Cuts a datacenter off from all others.
@@ -194,7 +188,7 @@ impl World {
     }
 
     pub fn snapshots_installed(&self, name: &str) -> u32 {
-        self.hosts[name].disk.installed
+        self.hosts[name].installed
     }
 
     pub fn has_stopped(&self, name: &str) -> bool {
@@ -203,13 +197,13 @@ impl World {
 
     /// The running server that is the leader.
     pub fn leader(&self) -> Option<String> {
-        let leads = |it: &Host| it.agent.as_ref().is_some_and(|it| it.view().freshness.leads);
+        let leads = |it: &Host| it.agent().is_some_and(|it| it.view().freshness.leads);
         self.hosts.iter().find(|(_, it)| leads(it) && !it.stopped).map(|(name, _)| name.clone())
     }
 
     /// The running server that is the leader of a datacenter.
     pub fn leader_of(&self, datacenter: u8) -> Option<String> {
-        let leads = |it: &Host| it.agent.as_ref().is_some_and(|it| it.view().freshness.leads);
+        let leads = |it: &Host| it.agent().is_some_and(|it| it.view().freshness.leads);
         let mut hosts = self.hosts.iter().filter(|(_, it)| it.datacenter == datacenter);
         hosts.find(|(_, it)| leads(it) && !it.stopped).map(|(name, _)| name.clone())
     }
@@ -217,7 +211,7 @@ impl World {
     /// A running server that is not the leader.
     pub fn follower(&self) -> String {
         let leader = self.leader();
-        let up = self.hosts.iter().filter(|(_, it)| it.agent.is_some() && !it.is_client);
+        let up = self.hosts.iter().filter(|(_, it)| it.shell.is_some() && !it.is_client);
         let mut followers =
             up.map(|(name, _)| name.clone()).filter(|it| Some(it) != leader.as_ref());
         followers.next().expect("there is a follower")
@@ -256,17 +250,20 @@ impl Host {
             place: number,
             is_cut_off: false,
             alias: None,
-            recover: None,
-            agent: None,
+            shell: None,
             is_client: false,
             disk: Disk::default(),
+            installed: 0,
             incarnation: 0,
             replies: BTreeMap::new(),
-            forwarded: BTreeMap::new(),
             stopped: false,
             conflicts: 0,
             backlog: None,
         }
+    }
+
+    fn agent(&self) -> Option<&Agent> {
+        self.shell.as_ref().map(|it| &*it.agent)
     }
 
     fn node_id(&self) -> NodeId {

@@ -89,7 +89,7 @@ impl World {
         }
         for name in self.names() {
             let host = &self.hosts[&name];
-            let is_up = host.agent.as_ref().is_some_and(Agent::is_acting)
+            let is_up = host.agent().is_some_and(Agent::is_acting)
                 && host.backlog.is_none()
                 && !host.stopped;
             if is_up && !host.is_client && self.needs_rejoin(&name) {

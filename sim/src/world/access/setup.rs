@@ -12,6 +12,7 @@ use tribune_base::time::Duration;
 use tribune_core::Config;
 use tribune_core::config::KvReplication;
 use tribune_raft::Payload;
+use tribune_shell::Disk;
 use tribune_state::acl::{self, Body, Grants, Link, Policy, Row};
 use tribune_state::{Command, Entry};
 
@@ -21,7 +22,6 @@ use super::workload::draw_rules;
 use crate::choice::SeededChoice;
 use crate::plan::Plan;
 use crate::time::SimTime;
-use crate::world::disk::Disk;
 use crate::world::host::EPOCH;
 use crate::world::host::config::{DATACENTERS, first_disk};
 

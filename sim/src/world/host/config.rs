@@ -9,11 +9,11 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::config::{SEGMENT_META, Wan};
 use tribune_core::{Config, Encryption, PoolKind};
 use tribune_raft::{Configuration, Entry, Payload};
+use tribune_shell::Disk;
 use tribune_state::mass_failure;
 
 use super::Host;
 use crate::plan::{Mode, Plan};
-use crate::world::disk::Disk;
 
 /// Returns the configuration of the agent on a host, without its access control.
 pub(super) fn agent(host: &Host, plan: &Plan) -> Config {

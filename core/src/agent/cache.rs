@@ -135,7 +135,8 @@ impl Agent {
     /// When a save is due, or a token of the restored answers expires.
     pub(super) fn poll_cache_timeout(&self) -> Instant {
         let expiry = self.saving.tokens.iter().filter_map(|it| it.expires).min();
-        let expiry = expiry.map(|it| self.cx.now() + saved_cache::age(self.cx.wall(), it));
+        let expiry = expiry
+            .map(|it| self.cx.now() + Duration::from_millis(it.0.saturating_sub(self.cx.wall().0)));
         self.next_save().min(expiry.unwrap_or(Instant::NEVER))
     }
 

@@ -163,9 +163,10 @@ impl CacheJob {
     }
 }
 
-/// The time from `then` to `now`. Zero if the clock has been set back.
+/// The age of what was saved `then`. A date in the future shows that the clock is wrong by at least that much, and the
+/// age may be as large.
 pub(crate) const fn age(then: WallTime, now: WallTime) -> Duration {
-    Duration::from_millis(now.0.saturating_sub(then.0))
+    Duration::from_millis(now.0.abs_diff(then.0))
 }
 
 /// The time that is `age` before `now`.

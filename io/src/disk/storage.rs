@@ -26,6 +26,7 @@ pub trait Storage: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Replaces a file with the bytes that `write` produces, on a thread that may take long. Returns its result.
+    /// After an error, the old content may be gone.
     #[doc(hidden)]
     fn save_with(
         &self,
@@ -183,7 +184,7 @@ impl Storage for FileStorage {
     ) -> io::Result<usize> {
         let path = self.dir.join(name);
         blocking(move || {
-            let len = replace_with(&path, write)?;
+            let len = replace_with(&path, write).inspect_err(|_| truncate(&path))?;
             sync_dir(path.parent().unwrap_or(&path)).map(|()| len)
         })
         .await
@@ -313,6 +314,12 @@ pub fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
+}
+
+/// Empties an outdated file, if that is possible. Unlike a removal, it needs no permission to change the folder.
+#[doc(hidden)]
+pub fn truncate(path: &Path) {
+    _ = File::options().write(true).truncate(true).open(path).and_then(|it| it.sync_all());
 }
 
 /// Makes the names in `dir` durable. A directory that does not exist has none.

@@ -55,7 +55,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             if result.is_err()
                 && let Err(error) = storage.save(vec![(saved_cache::PATH.to_owned(), None)]).await
             {
-                warn!(%error, "cannot delete {}: delete it before the next start", saved_cache::PATH);
+                warn!(%error, "cannot delete {}: unless it is empty, delete it before the next start", saved_cache::PATH);
             }
             let result = result.map_err(|it| it.to_string());
             _ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));

@@ -32,7 +32,7 @@ pub(crate) fn fake_clock(agent: &mut Agent, offset: &str) {
     set_clock(agent, offset);
 }
 
-fn set_clock(agent: &Agent, offset: &str) {
+pub(crate) fn set_clock(agent: &Agent, offset: &str) {
     let next = agent.dir().join("clock.next");
     fs::write(&next, offset).unwrap();
     fs::rename(next, agent.dir().join("clock")).unwrap();

@@ -12,7 +12,7 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::delivery::Running;
 use tribune_tests::dns::{answer_count, question, rcode};
 
-use crate::clocks::fake_clock;
+use crate::clocks::{fake_clock, set_clock};
 
 const SERVFAIL: u8 = 2;
 const NAMES: [&str; 4] = ["web.service", "blue.web.service", "far.node", "q.query"];
@@ -167,6 +167,38 @@ fn a_machine_that_was_off_for_long_does_not_answer_from_its_file() {
     restart(&mut all.client);
     assert_eq!(resolve(&all.client, "web.service").0, SERVFAIL);
     all.client.expect_log("is older than cache.max_age");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_clock_that_is_behind_does_not_make_a_file_new() {
+    let mut all = with_known_names();
+    wait_until_saved(&all, "marker");
+    all.servers.iter_mut().for_each(Agent::kill);
+    all.client.kill();
+    all.client.add_argument(r#"-hcl=cache { max_age = "10m" }"#);
+    fake_clock(&mut all.client, "+0");
+    for (offset, answer) in [("-1m", 0), ("-30m", SERVFAIL)] {
+        set_clock(&all.client, offset);
+        restart(&mut all.client);
+        assert_eq!(NAMES.map(|it| resolve(&all.client, it).0), [answer; 4], "{offset}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_cache_that_cannot_be_deleted_is_emptied() {
+    let all = with_known_names();
+    wait_until_saved(&all, "marker");
+    // A link outlives the deletion, as the file does in a folder that the agent may not change.
+    let (file, link) = (cache_file(&all.client), all.client.dir().join("link"));
+    eventually("no save is in progress", || fs::create_dir(file.with_extension("tmp")).is_ok());
+    fs::hard_link(&file, &link).unwrap();
+    register(&all, "another");
+    eventually("the outdated content is gone", || {
+        resolve(&all.client, "another.service");
+        fs::read(&link).unwrap().is_empty()
+    });
 }
 
 #[test]

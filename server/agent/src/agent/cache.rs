@@ -26,6 +26,7 @@ impl SavedCache {
         if config.server || scope == CacheScope::Off || config.limits.views_max_size == Some(0) {
             if let Err(error) = storage::remove(&path) {
                 warn!(%error, "cannot delete {}", path.display());
+                storage::truncate(&path);
             }
             return None;
         }
@@ -34,6 +35,7 @@ impl SavedCache {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(%error, "cannot read and replace {}, so the cache begins empty", path.display());
+                storage::truncate(&path);
                 None
             }
         };

@@ -21,8 +21,7 @@ pub(super) struct Writer<'a> {
 /// A hash table with the positions of names in a message, for compression. It also contains each suffix of a
 /// name that starts at a label.
 ///
-/// If two names have the same slot, the later one replaces the earlier one. Later records then repeat the
-/// earlier name instead of pointing to it.
+/// A name takes the next free slot. If it finds none nearby, later records repeat it instead of pointing to it.
 #[derive(Debug)]
 pub(super) struct Names {
     /// Zero in empty slots.
@@ -70,6 +69,11 @@ impl<'a> Writer<'a> {
     /// Returns the current length of the message.
     pub(super) fn len(&self) -> usize {
         self.buf.len() - self.start
+    }
+
+    /// Returns whether later records can point to the names of the next one.
+    pub(super) fn can_point_here(&self) -> bool {
+        self.len() + 2 * NAME_LEN_MAX < POINTER_MAX.into()
     }
 
     /// Writes the question. `text` is its name. Later records refer to it with [`Owner::Question`].
@@ -209,6 +213,22 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Returns the position of a name in the message. Without one, notes that the name will be at the end.
+    fn find_or_add(&mut self, hash: Hash, name: &[u8]) -> Option<u16> {
+        let message = &self.buf[self.start..];
+        for probe in 0..PROBES_MAX {
+            let position = &mut self.names.positions[(hash.slot() + probe) % SLOTS];
+            if *position == 0 {
+                *position = u16::try_from(message.len()).ok().filter(|it| *it < POINTER_MAX)?;
+                return None;
+            }
+            if is_at(message, usize::from(*position), name) {
+                return Some(*position);
+            }
+        }
+        None
+    }
+
     /// Writes `name`. If `compress` is true, a pointer replaces a suffix that the message already contains.
     fn name(&mut self, name: &str, compress: bool) -> Result<(), EncodeError> {
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -217,16 +237,9 @@ impl<'a> Writer<'a> {
         }
         let mut rest = name.as_bytes();
         for hash in suffixes(name).iter() {
-            let position = &mut self.names.positions[hash.slot()];
-            let known = usize::from(*position);
-            let here = self.buf.len() - self.start;
-            if known != 0 && is_at(&self.buf[self.start..], known, rest) {
-                if compress {
-                    self.put_u16(POINTER | known as u16);
-                    return Ok(());
-                }
-            } else if here < usize::from(POINTER_MAX) {
-                *position = here as u16;
+            if let Some(known) = self.find_or_add(*hash, rest).filter(|_| compress) {
+                self.put_u16(POINTER | known);
+                return Ok(());
             }
             let label = rest.split(|it| *it == b'.').next().unwrap_or_default();
             if label.is_empty() || LABEL_LEN_MAX < label.len() {
@@ -341,7 +354,10 @@ impl Hash {
 }
 
 /// The number of slots in [`Names`].
-const SLOTS: usize = 512;
+const SLOTS: usize = 1_024;
+
+/// How many of them a name tries.
+const PROBES_MAX: usize = 32;
 
 /// RFC 1035, sections 2.3.4 and 4.1. A name of 253 characters takes 255 bytes in a message.
 const HEADER_LEN: usize = 12;

@@ -170,6 +170,7 @@ fn a_long_answer_is_truncated_to_the_length_that_the_client_accepts() {
         (udp, Some(4_096), RecordType::A, 200, false),
         (udp, Some(u16::MAX), RecordType::A, 200, false),
         (udp, None, RecordType::SRV, 3, false),
+        (udp, Some(16_384), RecordType::SRV, 200, false),
         (tcp, None, RecordType::A, 200, false),
         (tcp, Some(1_232), RecordType::SRV, 200, false),
     ];
@@ -186,10 +187,22 @@ fn a_long_answer_is_truncated_to_the_length_that_the_client_accepts() {
         assert_eq!(response.metadata.truncation, truncated, "{case:?}");
         assert_eq!(response.edns.is_some(), edns.is_some(), "{case:?}");
         let len_max = match transport {
-            Transport::Udp => edns.unwrap_or(0).clamp(512, 4_096),
+            Transport::Udp => edns.unwrap_or(0).max(512),
             Transport::Tcp => u16::MAX,
         };
         assert!(bytes.len() <= len_max.into(), "{case:?} {}", bytes.len());
+    }
+}
+
+#[test]
+fn each_instance_of_a_long_answer_has_its_address() {
+    let mut responder = responder(250, Config::new("dc1"));
+    for len_max in [1_232, 4_096, 8_192, 12_000, 16_384, u16::MAX] {
+        let request = with_edns(question("web.service.consul.", RecordType::SRV), len_max);
+        let response = ask(&mut responder, &request, Transport::Udp);
+        let hosts = response.additionals.iter().filter(|it| matches!(it.data, RData::A(_)));
+        assert_eq!(hosts.count(), response.answers.len(), "{len_max}");
+        assert!((usize::from(len_max) / 80).min(250) <= response.answers.len(), "{len_max}");
     }
 }
 
@@ -393,13 +406,15 @@ proptest! {
         let config = Arc::new(Config::new("dc1"));
         let source = FixedSource { snapshot: Some(CATALOG.clone()), config };
         let mut responder = Responder::new(Arc::new(source), 7);
-        for (transport, len_max) in [(Transport::Udp, 4_096), (Transport::Tcp, 65_535)] {
+        for transport in [Transport::Udp, Transport::Tcp] {
             let mut response = vec![0xff; 2];
             let query_source = QuerySource::default();
             let answered = responder.respond(&packet, transport, &query_source, None, &mut response);
             let response = &response[2..];
             prop_assert_eq!(answered, !response.is_empty());
-            prop_assert!(response.len() <= len_max);
+            let offered = Message::from_vec(&packet).ok().and_then(|it| it.edns).map(|it| it.max_payload());
+            let len_max = if transport == Transport::Udp { offered.unwrap_or(0).max(512) } else { u16::MAX };
+            prop_assert!(response.len() <= len_max.into());
             if answered {
                 let message = Message::from_vec(response).unwrap();
                 prop_assert_eq!(&response[..2], &packet[..2]);

@@ -319,8 +319,8 @@ impl Client {
                 0 => UDP_ANSWERS_MAX,
                 limit => limit.min(UDP_ANSWERS_MAX),
             },
+            (_, RecordKind::Srv) => SRV_ANSWERS_MAX.min(self.len_max / RECORD_LEN_MIN),
             (Transport::Udp, _) => self.len_max / RECORD_LEN_MIN,
-            (Transport::Tcp, RecordKind::Srv) => TCP_SRV_ANSWERS_MAX,
             (Transport::Tcp, _) => TCP_ANSWERS_MAX,
         }
     }
@@ -396,7 +396,7 @@ fn write_service(writer: &mut Writer<'_>, answer: &Answer, len_max: usize, compr
     for instance in &answer.answers {
         let mut needed = reserved;
         while let Some(address) = unreserved.next_if(|it| is_about(it, instance)) {
-            needed += address_len(address, compress);
+            needed += address_len(address, compress && writer.can_point_here());
         }
         // Always write the first instance, even if its addresses do not fit.
         let room = if count == 0 { len_max } else { len_max.saturating_sub(needed) };
@@ -406,21 +406,25 @@ fn write_service(writer: &mut Writer<'_>, answer: &Answer, len_max: usize, compr
         (reserved, count) = (needed, count + 1);
     }
     let is_complete = count == answer.answers.len();
-    let written = &answer.answers[..count];
-    let is_needed =
-        |it: &&dns::Record| is_complete || written.iter().any(|instance| is_about(it, instance));
+    let written = answer.answers[..count].iter().filter(|_| !is_complete);
+    let hosts: BTreeSet<_> = written.filter_map(target_of).collect();
+    let is_needed = |it: &&dns::Record| {
+        is_complete || matches!(&it.owner, Owner::Name(name) if hosts.contains(name))
+    };
     let others = answer.additionals.iter().filter(|it| !is_address(it));
     let mut additionals = addresses().chain(others).filter(is_needed);
     additionals.all(|it| writer.record(Section::Additional, it, len_max));
     is_complete
 }
 
+/// Returns the host of a service instance.
+const fn target_of(instance: &dns::Record) -> Option<&String> {
+    if let RecordData::Srv { target, .. } = &instance.data { Some(target) } else { None }
+}
+
 /// Returns whether `additional` is about the host of a service instance.
 fn is_about(additional: &dns::Record, instance: &dns::Record) -> bool {
-    match (&additional.owner, &instance.data) {
-        (Owner::Name(name), RecordData::Srv { target, .. }) => name == target,
-        _ => false,
-    }
+    matches!(&additional.owner, Owner::Name(name) if Some(name) == target_of(instance))
 }
 
 /// Returns the encoded length of an address record, or zero for other records. With compression, a
@@ -503,8 +507,8 @@ pub(super) const HEADER_LEN: usize = 12;
 /// The maximum length of a UDP response without EDNS (RFC 1035, section 4.2.1).
 const UDP_LEN: u16 = 512;
 
-/// The maximum length of a UDP response with EDNS, even if the client accepts more.
-const UDP_LEN_MAX: u16 = 4_096;
+/// The most bytes that a UDP packet carries over IPv4.
+const UDP_LEN_MAX: u16 = 65_507;
 
 /// The maximum length of a message over TCP, whose length prefix has 16 bits.
 const TCP_LEN_MAX: u16 = u16::MAX;
@@ -514,7 +518,9 @@ const UDP_ANSWERS_MAX: usize = 8;
 
 /// The maximum number of records in a TCP response.
 const TCP_ANSWERS_MAX: usize = 4_096;
-const TCP_SRV_ANSWERS_MAX: usize = 1_024;
+
+/// The maximum number of SRV records in any response.
+const SRV_ANSWERS_MAX: usize = 1_024;
 
 /// The length of the shortest record, which has an IPv4 address.
 const RECORD_LEN_MIN: usize = 16;

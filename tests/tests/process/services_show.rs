@@ -142,3 +142,38 @@ fn the_command_agrees_with_dns_for_random_catalogs_and_tokens() {
         assert_eq!(listed, answered, "{shown:#}");
     }
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_failing_check_is_shown_beside_zones_tokens_and_fail_open() {
+    let all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument(r#"-hcl=locality { zone = "a" }"#)
+    });
+    let client = &all.client;
+    for (node, zone, status) in
+        [("w1", "b", "passing"), ("w2", "a", "passing"), ("w3", "c", "critical")]
+    {
+        let instance = json!({
+            "Node": node, "Address": "10.0.0.1", "Service": { "Service": "web", "Locality": { "Zone": zone } },
+            "Check": { "Name": "http", "ServiceID": "web", "Status": status, "Output": "refused" },
+        });
+        assert_eq!(client.put("/v1/catalog/register", instance.to_string()).status, 200);
+    }
+    register(client, "open", 1, ("http", "critical"));
+    for entry in [
+        json!({ "Kind": "service-resolver", "Name": "web", "PrioritizeByLocality": { "Mode": "failover" } }),
+        json!({ "Kind": "service-defaults", "Name": "open", "FailOpen": true }),
+    ] {
+        assert_eq!(client.put("/v1/config", entry.to_string()).status, 200);
+    }
+    // The server has no token for DNS.
+    for (agent, remarks) in [(client, 0), (&all.servers[0], 1)] {
+        let (list, web) = (agent.run(&["services", "list"]), show(agent, "web"));
+        assert!(
+            list.contains("is critical: refused") && list.contains("is critical: 503"),
+            "{list}"
+        );
+        assert!(!list.contains("zones") && web.contains("is critical: refused"), "{list}{web}");
+        assert_eq!([list, web].map(|it| it.matches("has no DNS token").count()), [remarks; 2]);
+    }
+}

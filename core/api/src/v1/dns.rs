@@ -169,7 +169,8 @@ impl Query {
     ) -> Row<'a> {
         let (node, service) = (instance.node, instance.service);
         let status = aggregate(instance.checks.iter().copied());
-        let mut row = Row { instance, status, records: Vec::new(), reason: None };
+        let mut row = Row { instance, status, records: Vec::new(), reason: None, check: None };
+        row.check = (status != Status::Passing).then(|| Reason::of_checks(&row, "", cx));
         match explanation.of(Instance { node, service }, status) {
             Ok(records) => row.records = records.to_vec(),
             Err(omission) => row.reason = Some(self.reason(omission, &row, cx)),
@@ -202,7 +203,9 @@ impl Query {
                 "zone",
                 format!("the service prefers zones, and this one gets no calls of {agent}"),
             ),
-            Omission::Unhealthy => return Reason::of_checks(row, cx),
+            Omission::Unhealthy => {
+                return Reason::of_checks(row, ", and dns_config.only_passing is set", cx);
+            }
         };
         Reason { kind, text, since: None }
     }
@@ -217,8 +220,11 @@ struct Row<'a> {
     records: Vec<&'static str>,
     /// Why it has no records.
     reason: Option<Reason>,
+    /// Why it does not pass.
+    check: Option<Reason>,
 }
 
+#[derive(Clone)]
 struct Reason {
     /// A word for programs.
     kind: &'static str,
@@ -227,8 +233,8 @@ struct Reason {
 }
 
 impl Reason {
-    /// Names the check that gives an instance its status. A failed node explains its other checks.
-    fn of_checks(row: &Row<'_>, cx: &QueryContext<'_>) -> Self {
+    /// Names the check that gives an instance its status. A failed node explains its other checks. `remark` follows a warning.
+    fn of_checks(row: &Row<'_>, remark: &str, cx: &QueryContext<'_>) -> Self {
         let causes = row.instance.checks.iter().filter(|it| aggregate([**it]) == row.status);
         let check: &Check = causes
             .min_by_key(|it| it.id != SERF_HEALTH)
@@ -244,7 +250,7 @@ impl Reason {
             _ if check.id == SERF_HEALTH => ("node", "its node has failed".to_owned()),
             Status::Critical => ("check", format!("check \"{name}\" is critical")),
             Status::Passing | Status::Warning => {
-                ("check", format!("check \"{name}\" warns, and dns_config.only_passing is set"))
+                ("check", format!("check \"{name}\" warns{remark}"))
             }
         };
         if !detail.is_empty() && detail != name && check.id != SERF_HEALTH {
@@ -271,6 +277,7 @@ object! { Row<'_>, it =>
     "Status": it.status.as_str(),
     "Records": it.records,
     "Reason": it.reason,
+    "Check": it.check,
 }
 
 /// The instances of a service in numbers.
@@ -279,19 +286,25 @@ struct Summary<'a> {
     instances: usize,
     passing: usize,
     in_dns: usize,
-    /// That of the first instance which DNS omits.
+    /// That of the first instance which DNS omits. Another zone is no problem.
     reason: Option<Reason>,
+    /// That of the first critical instance, or else of the first one that does not pass.
+    check: Option<Reason>,
 }
 
 impl<'a> Summary<'a> {
     /// `name` is in lower case.
     fn of(name: &'a str, rows: Vec<Row<'a>>) -> Self {
+        let failing = rows.iter().filter(|it| it.check.is_some());
         Self {
+            check: failing
+                .min_by_key(|it| it.status != Status::Critical)
+                .and_then(|it| it.check.clone()),
             name: rows.first().map_or(name, |it| &it.instance.service.name),
             instances: rows.len(),
             passing: rows.iter().filter(|it| it.status == Status::Passing).count(),
             in_dns: rows.iter().filter(|it| it.reason.is_none()).count(),
-            reason: rows.into_iter().find_map(|it| it.reason),
+            reason: rows.into_iter().filter_map(|it| it.reason).find(|it| it.kind != "zone"),
         }
     }
 }
@@ -302,4 +315,5 @@ object! { Summary<'_>, it =>
     "Passing": it.passing,
     "InDNS": it.in_dns,
     "Reason": it.reason,
+    "Check": it.check,
 }

@@ -49,6 +49,7 @@ struct Summary {
     #[serde(rename = "InDNS")]
     in_dns: usize,
     reason: Option<Reason>,
+    check: Option<Reason>,
     /// The instances whose registration or changes the servers refuse.
     #[serde(default)]
     refused: usize,
@@ -77,6 +78,7 @@ struct Instance {
     status: String,
     records: Vec<String>,
     reason: Option<Reason>,
+    check: Option<Reason>,
     /// Why the servers refuse changes of an instance that is in the catalog.
     #[serde(default)]
     refusal: Option<String>,
@@ -114,12 +116,22 @@ impl List {
             print_json(&Vec::from_iter(services.values()), terminal);
             return Ok(());
         }
-        let row = |it: Summary| {
+        let remark = shared_remark(services.values().map(|it| it.reason.as_ref()));
+        let row = |it: &Summary| {
             let numbers = [it.instances, it.passing, it.in_dns].map(|it| it.to_string());
-            [it.name].into_iter().chain(numbers).chain(it.reason.map(|it| it.text)).collect()
+            let reason = it.reason.as_ref().filter(|it| remark.is_none() && !it.is_about_health());
+            let problems: Vec<_> = it.check.iter().chain(reason).map(|it| &*it.text).collect();
+            let problem = match (&problems[..], &it.reason) {
+                // Agents before 0.4.0 name a check only as a reason.
+                ([], Some(reason)) if reason.is_about_health() => Some(reason.text.clone()),
+                ([], _) => None,
+                _ => Some(problems.join("; ")),
+            };
+            [it.name.clone()].into_iter().chain(numbers).chain(problem).collect()
         };
         let titles = ["Service", "Instances", "Passing", "In DNS", "First problem"];
-        terminal.table(&titles, services.into_values().map(row));
+        terminal.table(&titles, services.values().map(row));
+        print_remark(remark, terminal);
         Ok(())
     }
 }
@@ -196,7 +208,9 @@ impl Service {
         terminal.item(format!("{name}: {count} of {total} in DNS at {}", self.agent));
         let titles = ["ID", "Node", "Address", "Zone", "Status", "In DNS"];
         terminal.line("");
-        terminal.table(&titles, self.instances.iter().map(Instance::row));
+        let remark = shared_remark(self.instances.iter().map(|it| it.reason.as_ref()));
+        terminal.table(&titles, self.instances.iter().map(|it| it.row(remark.is_some())));
+        print_remark(remark, terminal);
         for Instance { id, node, refusal, .. } in &self.instances {
             if let Some(reason) = refusal {
                 terminal.item(format!("{id} on {node} may be out of date, because the servers refuse its changes: {reason}"));
@@ -206,13 +220,15 @@ impl Service {
 }
 
 impl Instance {
-    fn row(&self) -> Vec<String> {
+    /// `has_remark`: its reason stands below the table.
+    fn row(&self, has_remark: bool) -> Vec<String> {
         let address = match (self.port, &self.address) {
             (0, host) => host.clone(),
             (port, host) if host.contains(':') => format!("[{host}]:{port}"),
             (port, host) => format!("{host}:{port}"),
         };
-        let in_dns = match &self.reason {
+        let mut in_dns = match &self.reason {
+            Some(_) if has_remark => "no".to_owned(),
             Some(reason) => format!("no{}: {}", reason.duration(), reason.text),
             None if self.records == ["SRV"] => {
                 "only in SRV records, because its address is a name".into()
@@ -228,6 +244,11 @@ impl Instance {
             }
             None => "yes".to_owned(),
         };
+        if let Some(check) = &self.check
+            && !self.reason.as_ref().is_some_and(Reason::is_about_health)
+        {
+            in_dns = format!("{in_dns}; {}", check.text);
+        }
         let cells = [
             self.id.clone(),
             self.node.clone(),
@@ -246,6 +267,10 @@ impl Reason {
         Self { kind: "refused".to_owned(), text, since: None }
     }
 
+    fn is_about_health(&self) -> bool {
+        matches!(&*self.kind, "check" | "maintenance" | "node")
+    }
+
     /// For how long it has been so, after a comma. Empty if that is unknown.
     fn duration(&self) -> String {
         let Some(since) = self.since.as_deref().and_then(tribune_api::history::parse_time) else {
@@ -258,13 +283,29 @@ impl Reason {
     }
 }
 
-/// Reads the newest state. Without a leader, it reads the last one that a server knows, as DNS does.
+/// The problem with the token for DNS, if several rows have one and the same.
+fn shared_remark<'a>(reasons: impl Iterator<Item = Option<&'a Reason>>) -> Option<&'a str> {
+    let texts = reasons.map(|it| it.filter(|it| it.kind == "token").map(|it| &*it.text));
+    match &texts.collect::<Vec<_>>()[..] {
+        [first, others @ ..] if !others.is_empty() && others.iter().all(|it| it == first) => *first,
+        _ => None,
+    }
+}
+
+fn print_remark(remark: Option<&str>, terminal: &mut Terminal<'_>) {
+    if let Some(text) = remark {
+        terminal.line("");
+        terminal.item(format!("DNS omits each of these: {text}."));
+    }
+}
+
+/// Reads the newest state. Without a leader, it reads the last one that a server knows.
 fn read(client: &Client, path: &str, terminal: &mut Terminal<'_>) -> Result<Reply, RequestError> {
     let leader = client.get("/v1/status/leader", &[]).and_then(Reply::json::<String>);
     if !leader?.is_empty() {
         return client.get(path, &[]);
     }
-    terminal.note("The cluster has no leader, so this is the last state that a server knows.");
+    terminal.note(NO_LEADER);
     client.get(path, &[("stale", "")])
 }
 
@@ -317,3 +358,6 @@ fn unknown(client: &Client, name: &str) -> Failure {
     };
     format!("No service has the name {name:?}. {hint}").into()
 }
+
+const NO_LEADER: &str = "The cluster has no leader, so this is the last state that a server knows. DNS may differ: a client \
+    agent also applies its own checks, and the failures of nodes that it has seen since.";

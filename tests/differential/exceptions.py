@@ -147,6 +147,15 @@ def _(step: Step, consul: Cluster) -> bool:
     return False
 
 
+@omits("Weights with `IgnoreCheckIDs`")
+def _(step: Step, consul: Cluster) -> bool:
+    named = re.match(r"SRV (\w+)\.query", step.target)
+    queries = consul.manage("GET", "/v1/query") if named else []
+    return any(
+        named and it["Name"] == named[1] and it["Service"]["IgnoreCheckIDs"] for it in queries
+    )
+
+
 @rewrites("`matches` without the key")
 def _(step: Step, answer: Answer) -> Answer:
     if "matches" not in step.target or answer.status != 200:

@@ -1,17 +1,24 @@
-//! How the calls to a service are divided: among zones, and by the weights of instances.
+//! Which instances of a service get calls, and how many.
+//!
+//! `selection` has the rules, and `zones` their arithmetic. `lookup` applies them to the state, and `draw` puts the result
+//! into a random order. DNS, prepared queries, HTTP, xDS and templates only render that.
 
 mod draw;
+mod lookup;
 mod parameters;
+mod ports;
+mod selection;
 mod zones;
 
-use tribune_state::{Service, Status};
+#[doc(hidden)]
+pub use tribune_state::Weights;
+#[doc(hidden)]
+pub use tribune_state::catalog::Condition;
 
-pub(crate) use self::draw::{by_weight, in_weighted_order};
+pub(crate) use self::draw::{Order, shuffle};
+pub(crate) use self::lookup::ServiceLookup;
+#[doc(hidden)]
+pub use self::ports::{TagAndPort, port_named};
+#[doc(hidden)]
+pub use self::selection::{InstanceGroup, InstanceState, Placement, Rules, Usage};
 pub use self::zones::{ZoneShares, Zones};
-
-/// The weight of an instance that clients get. One that is kept although it is critical counts as passing.
-pub(crate) fn weight(service: &Service, status: Status) -> u16 {
-    let weights = service.weights;
-    let weight = if status == Status::Warning { weights.warning } else { weights.passing };
-    u16::try_from(weight.max(0)).unwrap_or(u16::MAX)
-}

@@ -13,7 +13,7 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
-use crate::catalog::{self, Check, HealthInstance, Instance, Name, Status, aggregate, fold};
+use crate::catalog::{self, Check, Instance, Name, Status, fold};
 use crate::format::Format;
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
@@ -309,21 +309,14 @@ impl Snapshot {
 }
 
 impl<'a> Reader<'a> {
-    /// Whether clients get an instance although it does not pass: after a mass failure, or because its service fails
-    /// open. They never get one in maintenance.
-    pub fn is_kept(self, it: &HealthInstance<'_>) -> bool {
-        let instance = Instance { node: it.node, service: it.service };
-        self.keeps(instance, aggregate(it.checks.iter().copied()))
-    }
-
-    /// The same for an instance that is known to have this status.
-    pub fn keeps(self, it: Instance<'_>, status: Status) -> bool {
+    /// Whether an instance with this status is part of a mass failure whose instances clients still get.
+    #[doc(hidden)]
+    pub fn mass_failure_keeps(self, it: Instance<'_>, status: Status) -> bool {
         let position = || (fold(&it.node.name), it.service.id.as_str().into());
-        let is_in_mass_failure = || {
-            let failure = self.mass_failure(&it.service.name);
-            failure.is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
-        };
-        status == Status::Critical && is_in_mass_failure() || self.fails_open_with(it, status)
+        status == Status::Critical
+            && self
+                .mass_failure(&it.service.name)
+                .is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
     }
 
     /// The current mass failures, by service. Their topic is [`catalog::Topic::All`].

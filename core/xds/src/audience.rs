@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tribune_api::balance::TagAndPort;
 use tribune_base::bug;
 use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
-use crate::balance::{self, Locality};
+use crate::balance::{self, Split, Tier};
 use crate::call_policy::CallPolicy;
 use crate::discovery::{Cx, Output, StreamId};
 use crate::entries::ENTRY_KINDS;
@@ -51,6 +52,8 @@ pub(crate) struct Followed {
     /// `false`: the resource is the last one that was known.
     pub(crate) is_current: bool,
     pub(crate) endpoint_count: usize,
+    /// The clusters of the splits and their weights, if the listener needs these.
+    clusters: Vec<(String, u32)>,
     problems: BTreeSet<String>,
     /// `None` while the entries are unknown.
     route: Option<Route>,
@@ -184,27 +187,30 @@ impl Audience {
 
     fn reroute(&mut self, cx: &mut Cx, name: &Arc<str>) {
         let nowhere = |problem| Route { splits: Vec::new(), problems: [problem].into() };
-        let parsed = name::parse(name, &cx.zone);
-        self.refresh_listener(cx, name, parsed.as_ref().ok());
-        let route = match (self.revocation.clone(), parsed) {
+        let route = match (self.revocation.clone(), name::parse(name, &cx.zone)) {
             (Some(problem), _) | (None, Err(problem)) => Some(nowhere(problem)),
             (None, Ok(Name::Exact(selection))) => Some(Route::to(selection)),
-            (None, Ok(Name::Service(service))) => {
-                self.policy().map(|it| Route::of(&service, it, &cx.zone.datacenter))
+            (None, Ok(Name::Service(Selection { service, tag, .. }))) => {
+                self.policy().map(|it| Route::of(&service, it, &cx.zone.datacenter).with_port(&tag))
             }
         };
         self.set_route(cx, name, route);
         self.refresh(cx, name);
+        self.refresh_listener(cx, name);
     }
 
     /// While the entries are unknown, clients keep their timeouts and retries.
-    fn refresh_listener(&mut self, cx: &mut Cx, name: &Arc<str>, parsed: Option<&Name>) {
-        let policies = match (parsed.filter(|_| self.revocation.is_none()), self.policy()) {
+    fn refresh_listener(&mut self, cx: &mut Cx, name: &Arc<str>) {
+        let Some(Followed { clusters, .. }) = self.names.get(name) else { return };
+        let policies = match (
+            name::parse(name, &cx.zone).ok().filter(|_| self.revocation.is_none()),
+            self.policy(),
+        ) {
             (Some(it), Some(policy)) => CallPolicy::of_service(it.service(), policy),
             (Some(_), None) => return,
             (None, _) => vec![CallPolicy::default()],
         };
-        let listener = Some(resource::listener(name, policies));
+        let listener = Some(resource::listener(name, clusters, policies));
         if let Some(followed) = self.names.get_mut(name).filter(|it| it.listener != listener) {
             followed.listener = listener;
             cx.changed.push((Kind::Listener, Arc::clone(name)));
@@ -238,7 +244,13 @@ impl Audience {
     /// Makes the endpoints of a name anew, and reports what has changed.
     fn refresh(&mut self, cx: &mut Cx, name: &Arc<str>) {
         let Some(Followed { route, resource, .. }) = self.names.get(name) else { return };
-        let localities = route.as_ref().and_then(|it| self.localities(cx, it, resource.is_none()));
+        let splits = route.as_ref().and_then(|it| self.splits(cx, it, resource.is_none()));
+        let localities = splits.as_ref().map(|it| balance::localities(it, name::split_in(name).1));
+        let labels = balance::clusters(splits.as_deref().unwrap_or_default()).into_iter();
+        let mut clusters: Vec<_> = labels.map(|it| (name::of_split(name, it.0), it.1)).collect();
+        if clusters.iter().any(|it| name::LEN_MAX < it.0.len()) {
+            clusters.clear();
+        }
         let problems = self.problems(route.as_ref());
         let Some(followed) = self.names.get_mut(name) else { return };
         for problem in problems.difference(&followed.problems) {
@@ -252,6 +264,10 @@ impl Audience {
         if resource != followed.resource {
             followed.resource = resource;
             cx.changed.push((Kind::Endpoints, Arc::clone(name)));
+        }
+        if clusters != followed.clusters {
+            followed.clusters = clusters;
+            self.refresh_listener(cx, name);
         }
     }
 
@@ -281,7 +297,7 @@ impl Audience {
 
     /// `None`: the endpoints are unknown, so clients keep those that they have. Before the first update of a name, they
     /// may have some of a datacenter that is down, from an earlier run of the agent.
-    fn localities(&self, cx: &Cx, route: &Route, is_first: bool) -> Option<Vec<Locality>> {
+    fn splits<'a>(&'a self, cx: &Cx, route: &'a Route, is_first: bool) -> Option<Vec<Split<'a>>> {
         let (mut splits, mut is_unknown) = (Vec::new(), false);
         for (share, targets) in &route.splits {
             let mut tiers = Vec::new();
@@ -289,10 +305,9 @@ impl Audience {
                 let is_remote = !target.selection.datacenter.is_empty();
                 match self.state_of(target) {
                     (Some(instances), error) => {
-                        let rank = (instances.are_all_kept, is_remote && error.is_some());
-                        let caller = self.preferred_zone(cx, target);
-                        let own = balance::tiers(target, instances, caller);
-                        tiers.extend(own.into_iter().map(|it| (rank, it)));
+                        let tier = Tier::of(target, instances, self.preferred_zone(cx, target));
+                        let is_silent = is_remote && error.is_some();
+                        tiers.extend(tier.map(|it| ((it.has_only_kept(), is_silent), it)));
                     }
                     (None, _) if !tiers.is_empty() => {}
                     // A datacenter that is down must not hold up the others.
@@ -303,9 +318,12 @@ impl Audience {
             // Envoy stays with a priority until it is empty, so a datacenter that does not answer comes after the
             // others. Instances that are known to fail come last.
             tiers.sort_by_key(|it| it.0);
-            splits.push((*share, tiers.into_iter().map(|it| it.1).collect()));
+            if !tiers.is_empty() {
+                let tiers = tiers.into_iter().map(|it| it.1).collect();
+                splits.push(Split { label: &targets[0].label, share: *share, tiers });
+            }
         }
-        Some(balance::localities(&splits)).filter(|it| !it.is_empty() || !is_unknown)
+        Some(splits).filter(|it| !it.is_empty() || !is_unknown)
     }
 
     /// Where the clients are, if the resolver of a target says that they prefer their own zone.
@@ -323,12 +341,14 @@ impl Audience {
     pub(crate) fn explain(&self, cx: &Cx, followed: &Followed) -> Vec<String> {
         let mut lines = Vec::from_iter(followed.problems.iter().cloned());
         for target in followed.route.iter().flat_map(Route::targets) {
-            if self.state_of(target).0.is_some_and(|it| balance::tiers(target, it, None).is_empty())
-            {
+            if self.state_of(target).0.is_some_and(|it| Tier::of(target, it, None).is_none()) {
                 let Selection { service, tag, datacenter, .. } = &target.selection;
-                let subject = match tag.as_str() {
-                    "" => target.label.clone(),
-                    _ => format!("the service {service} with the tag {tag}"),
+                let subject = match TagAndPort::in_tag(tag) {
+                    _ if tag.is_empty() => target.label.clone(),
+                    Some(TagAndPort { tag: None, port: Some(port) }) => {
+                        format!("{} with the port {port}", target.label)
+                    }
+                    Some(_) | None => format!("the service {service} with the tag {tag}"),
                 };
                 let hint = match (cx.has_acl, &self.token) {
                     (false, _) => "",

@@ -1,27 +1,44 @@
-//! Turns the instances of a route into endpoints with weights and priorities.
+//! Renders the [selection](tribune_api::balance) of each target as endpoints with weights and priorities.
+//!
+//! A client moves to the next priority only when it reaches no endpoint of the current one. Until then, the other localities
+//! of that priority take over the calls of one that has failed. So within one cluster, a split keeps its share only if it
+//! is a single locality:
+//!
+//! | Cluster | Localities | Used by |
+//! | --- | --- | --- |
+//! | of a name with one split | one for each weight and zone | all clients |
+//! | of a name with several | one for each split, without zones | Envoy, and gRPC while each split has equal shares |
+//! | of one of these splits | one for each weight and zone, and the other splits at the end | gRPC, which ignores the weights of endpoints |
 //!
 //! gRPC rejects a whole update for one duplicate address or locality, or for a gap in the priorities. This module makes none.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use tribune_api::balance::Zones;
+use tribune_api::balance::{InstanceGroup, Placement, Rules, Usage};
 
 use crate::instances::{Instance, Instances};
 use crate::route::Target;
 
-/// Instances of one target that get calls at the same time. Invariant: there is at least one.
+/// A share of the calls.
+#[derive(Debug)]
+pub(crate) struct Split<'a> {
+    /// That of its first target.
+    pub(crate) label: &'a str,
+    pub(crate) share: f64,
+    /// In the order of failover. Invariant: there is at least one.
+    pub(crate) tiers: Vec<Tier<'a>>,
+}
+
+/// The usable instances of one target. Invariant: there is at least one, and each has a weight.
 #[derive(Debug)]
 pub(crate) struct Tier<'a> {
     label: &'a str,
-    /// Each with a factor for its weight.
-    instances: Vec<(&'a Instance, f64)>,
-    /// Whether the factors follow the zones.
+    instances: Vec<(&'a Instance, Placement)>,
     is_by_zone: bool,
 }
 
-/// Endpoints that get equal shares of the calls.
+/// Endpoints that a client treats as one group.
 #[derive(Debug)]
 pub(crate) struct Locality {
     /// It stays the same while other instances come and go, so that clients keep their connections.
@@ -30,80 +47,123 @@ pub(crate) struct Locality {
     pub(crate) endpoints: Vec<(SocketAddr, u32)>,
 }
 
-/// The usable instances of a target. With a `caller`, those in zones that should get none of its calls form a second tier.
-/// gRPC turns to that only when it reaches no instance of the first, so the weights have to bring about any spill-over.
-pub(crate) fn tiers<'a>(
-    target: &'a Target,
-    instances: &'a Instances,
-    caller: Option<&tribune_state::Locality>,
-) -> Vec<Tier<'a>> {
-    let usable = || instances.usable.iter().filter(|it| it.is_passing || !target.only_passing);
-    let shares = caller.and_then(|caller| {
-        let mut zones = Zones::new(caller);
-        for locality in &instances.localities {
-            zones.add(locality, 0.0);
-        }
-        for instance in usable() {
-            zones.add(&instance.locality, instance.weight.into());
-        }
-        zones.shares()
-    });
-    let (mut near, mut far) = (Vec::new(), Vec::new());
-    for instance in usable() {
-        let factor = shares.as_ref().map_or(1.0, |it| it.per_weight(&instance.locality));
-        if factor == 0.0 {
-            far.push((instance, 1.0));
-        } else {
-            near.push((instance, factor));
-        }
+impl<'a> Tier<'a> {
+    /// `caller`: the zone that is preferred. `None`: the target has no instance that gets calls.
+    pub(crate) fn of(
+        target: &'a Target,
+        Instances { all, .. }: &'a Instances,
+        caller: Option<&tribune_state::Locality>,
+    ) -> Option<Self> {
+        let group =
+            |it: &'a Instance| InstanceGroup { state: it.state, locality: &it.locality, count: 1 };
+        let groups: Vec<_> = all.iter().map(group).collect();
+        let placements =
+            Rules::new(target.only_passing, all.iter().map(|it| it.state)).place(&groups, caller);
+        let instances: Vec<_> = all.iter().zip(placements).filter(|it| it.1.weight != 0).collect();
+        (!instances.is_empty()).then_some(Self {
+            label: &target.label,
+            instances,
+            is_by_zone: caller.is_some(),
+        })
     }
-    let tier = |instances| Tier { label: &target.label, instances, is_by_zone: shares.is_some() };
-    [near, far].into_iter().filter(|it| !it.is_empty()).map(tier).collect()
+
+    /// Whether any other target is better.
+    pub(crate) fn has_only_kept(&self) -> bool {
+        self.instances.iter().all(|it| it.1.usage == Usage::Kept)
+    }
+
+    fn has_equal_shares(&self) -> bool {
+        let (_, first) = self.instances[0];
+        self.instances
+            .iter()
+            .all(|(_, it)| (it.weight, it.share) == (first.weight, first.share) && !it.is_standby())
+    }
 }
 
-/// Each split comes with its share, and with its tiers in the order of failover. A priority has one tier of each split.
-/// A split without a further tier leaves its share to the others.
-pub(crate) fn localities(splits: &[(f64, Vec<Tier<'_>>)]) -> Vec<Locality> {
-    let (mut localities, mut taken) = (Vec::<Locality>::new(), BTreeSet::new());
-    for depth in 0..splits.iter().map(|it| it.1.len()).max().unwrap_or(0) {
-        let tiers: Vec<_> =
-            splits.iter().filter_map(|(share, tiers)| Some((*share, tiers.get(depth)?))).collect();
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (address, (name, weight)) in weigh(&tiers, &taken) {
-            taken.insert(address);
-            groups.entry(name).or_default().push((address, (weight.round() as u32).max(1)));
-        }
-        let priority = localities.last().map_or(0, |it| it.priority + 1);
-        let locality = |(name, endpoints)| Locality { name, priority, endpoints };
-        localities.extend(groups.into_iter().map(locality));
+/// The label and the weight of each split that gRPC gets as a cluster. Empty: the cluster of the name is enough.
+pub(crate) fn clusters<'a>(splits: &[Split<'a>]) -> Vec<(&'a str, u32)> {
+    if splits.len() < 2 || splits.iter().flat_map(|it| &it.tiers).all(Tier::has_equal_shares) {
+        return Vec::new();
     }
-    localities
+    let sum: f64 = splits.iter().map(|it| it.share).sum();
+    splits.iter().map(|it| (it.label, rounded(it.share / sum * SPLIT_TOTAL))).collect()
 }
 
-/// The locality and the weight of each address that is not `taken`. An address in several tiers gets its part of each.
-fn weigh(
-    tiers: &[(f64, &Tier<'_>)],
-    taken: &BTreeSet<SocketAddr>,
-) -> BTreeMap<SocketAddr, (String, f64)> {
-    let shares: f64 = tiers.iter().map(|it| it.0).sum();
-    let mut all = BTreeMap::<_, (String, f64)>::new();
-    for (share, tier) in tiers {
-        let instances = || tier.instances.iter().filter(|it| !taken.contains(&it.0.address));
-        let sum: f64 = instances().map(|(it, factor)| f64::from(it.weight) * factor).sum();
-        let is_scaled = 1 < tiers.len() || tier.is_by_zone;
-        let scale = if is_scaled { share / shares * SPLIT_TOTAL / sum } else { 1.0 };
-        for (Instance { address, weight: own, locality, .. }, factor) in instances() {
-            let (name, weight) = all.entry(*address).or_default();
-            let separator = if name.is_empty() { "" } else { " + " };
-            _ = write!(name, "{separator}{} weight {own}", tier.label);
+/// The endpoints of a name, or of its split with this label.
+pub(crate) fn localities(splits: &[Split<'_>], label: Option<&str>) -> Vec<Locality> {
+    let (own, others): (Vec<_>, Vec<_>) =
+        splits.iter().partition(|it| splits.len() == 1 || Some(it.label) == label);
+    let mut priorities = Priorities::default();
+    for tier in own.iter().flat_map(|it| &it.tiers) {
+        priorities.add_zones(tier, false);
+        priorities.add_zones(tier, true);
+    }
+    for depth in 0..others.iter().map(|it| it.tiers.len()).max().unwrap_or(0) {
+        let tiers = others.iter().filter_map(|it| Some((it.share, it.tiers.get(depth)?)));
+        priorities.add_splits(&tiers.collect::<Vec<_>>());
+    }
+    priorities.localities
+}
+
+#[derive(Default)]
+struct Priorities {
+    localities: Vec<Locality>,
+    /// The addresses in these.
+    taken: BTreeSet<SocketAddr>,
+}
+
+impl Priorities {
+    /// Adds a priority with the standbys of a tier, or with its other instances.
+    fn add_zones(&mut self, tier: &Tier<'_>, are_standbys: bool) {
+        let mut endpoints = BTreeMap::new();
+        for (instance, placement) in self.free(tier).filter(|it| it.1.is_standby() == are_standbys)
+        {
+            let mut name = format!("{} weight {}", tier.label, placement.weight);
             if tier.is_by_zone {
-                _ = write!(name, " in {}/{}", locality.region, locality.zone);
+                name += &format!(" in {}/{}", instance.locality.region, instance.locality.zone);
             }
-            *weight += f64::from(*own) * factor * scale;
+            endpoints.insert(instance.address, (name, f64::from(placement.share)));
         }
+        self.add(endpoints);
     }
-    all
+
+    /// Adds a priority with one tier of each split. An address in several tiers gets its part of each.
+    fn add_splits(&mut self, tiers: &[(f64, &Tier<'_>)]) {
+        let shares: f64 = tiers.iter().map(|it| it.0).sum();
+        let mut endpoints = BTreeMap::<_, (String, f64)>::new();
+        for (share, tier) in tiers {
+            let sum: f64 = self.free(tier).map(|it| f64::from(it.1.weight)).sum();
+            for (instance, placement) in self.free(tier) {
+                let (name, weight) = endpoints.entry(instance.address).or_default();
+                *name += if name.is_empty() { "" } else { " + " };
+                *name += tier.label;
+                *weight += f64::from(placement.weight) / sum * share / shares * SPLIT_TOTAL;
+            }
+        }
+        self.add(endpoints);
+    }
+
+    /// The instances of a tier that no earlier priority has.
+    fn free<'a>(&'a self, tier: &'a Tier<'_>) -> impl Iterator<Item = (&'a Instance, Placement)> {
+        tier.instances.iter().copied().filter(|it| !self.taken.contains(&it.0.address))
+    }
+
+    /// Takes the locality and the weight of each address.
+    fn add(&mut self, endpoints: BTreeMap<SocketAddr, (String, f64)>) {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (address, (name, weight)) in endpoints {
+            self.taken.insert(address);
+            groups.entry(name).or_default().push((address, rounded(weight)));
+        }
+        let priority = self.localities.last().map_or(0, |it| it.priority + 1);
+        let locality = |(name, endpoints)| Locality { name, priority, endpoints };
+        self.localities.extend(groups.into_iter().map(locality));
+    }
 }
 
-/// What the weights of a priority with splits or zones add up to. A split of 0.01 % can still have 1,000 instances.
+fn rounded(weight: f64) -> u32 {
+    (weight.round() as u32).max(1)
+}
+
+/// What the weights of all splits add up to. A split of 0.01 % can still have 1,000 instances.
 const SPLIT_TOTAL: f64 = 1e7;

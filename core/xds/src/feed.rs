@@ -54,8 +54,7 @@ impl Feed {
                 if let (Rows::Instances(all), Rows::Instances(more)) =
                     (&mut answer.rows, passing.rows)
                 {
-                    all.are_all_kept = answer.keeps_failed && all.usable.is_empty();
-                    all.add(more);
+                    all.mark(&more, answer.keeps_failed);
                 }
                 answer
             }
@@ -72,17 +71,14 @@ impl Feed {
         (self.index, self.failures, self.incomplete) = (Index(0), 0, None);
     }
 
-    fn store(&mut self, Answer { index, has_leader, body_len, mut rows, .. }: Answer) -> bool {
+    fn store(&mut self, Answer { index, has_leader, body_len, rows, .. }: Answer) -> bool {
         // The agent has moved to a server that is behind, and that cannot catch up.
         if index < self.index && !has_leader {
             return false;
         }
-        self.rows_len = match &mut rows {
+        self.rows_len = match &rows {
             Rows::Entries(_) => 8 * body_len,
-            Rows::Instances(it) => {
-                it.critical = Vec::new();
-                size_of_val(&it.usable[..])
-            }
+            Rows::Instances(it) => size_of_val(&it.all[..]),
         };
         let is_changed = self.rows.as_ref() != Some(&rows);
         (self.index, self.rows) = (index, Some(rows));
@@ -119,8 +115,8 @@ impl Feed {
 /// Clients get instances although they do not pass: after a mass failure, while their service fails open, and if gossip alone
 /// has failed them all. Only `?passing` tells which, but it omits the other instances with a warning.
 fn lacks_instances(answer: &Answer) -> bool {
-    let Rows::Instances(Instances { usable, critical, .. }) = &answer.rows else { return false };
-    answer.keeps_failed || !critical.is_empty() && !answer.has_leader && usable.is_empty()
+    let Rows::Instances(instances) = &answer.rows else { return false };
+    answer.keeps_failed || !answer.has_leader && instances.have_all_failed()
 }
 
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(5) };

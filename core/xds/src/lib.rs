@@ -8,9 +8,9 @@
 //!          <──────── poll_update ───               <── Reading ──
 //! ```
 //!
-//! A client dials a *name*, such as `web`. Its cluster never changes, and its listener has the timeouts and retries. Its
-//! endpoints carry all the rest: weights, splits and the shares of zones are the weights of localities, and failover is their priorities. So Envoy, which asks only for
-//! endpoints, gets the same policy as gRPC.
+//! A client dials a *name*, such as `web`. Its listener has the timeouts and retries. Its endpoints carry the rest:
+//! weights, splits and the shares of zones are the weights of localities, and failover is their priorities. So Envoy
+//! needs only the endpoints. `balance` says when gRPC gets a cluster for each split instead.
 //!
 //! The machine reads instances and configuration entries with ordinary blocking queries. Views, permissions and limits
 //! therefore apply as they do to HTTP. All streams with one token share these queries.

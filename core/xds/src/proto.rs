@@ -138,12 +138,31 @@ pub(crate) struct RouteMatch {
 
 #[derive(Message)]
 pub(crate) struct RouteAction {
-    #[prost(string, tag = 1)]
-    pub(crate) cluster: String,
+    #[prost(string, optional, tag = 1)]
+    pub(crate) cluster: Option<String>,
+    #[prost(message, optional, tag = 3)]
+    pub(crate) weighted_clusters: Option<WeightedCluster>,
     #[prost(message, optional, tag = 9)]
     pub(crate) retry_policy: Option<RetryPolicy>,
     #[prost(message, optional, tag = 36)]
     pub(crate) max_stream_duration: Option<MaxStreamDuration>,
+}
+
+#[derive(Clone, Message)]
+pub(crate) struct WeightedCluster {
+    #[prost(message, repeated, tag = 1)]
+    pub(crate) clusters: Vec<ClusterWeight>,
+    /// Older clients need the sum.
+    #[prost(message, required, tag = 3)]
+    pub(crate) total_weight: u32,
+}
+
+#[derive(Clone, Message)]
+pub(crate) struct ClusterWeight {
+    #[prost(string, tag = 1)]
+    pub(crate) name: String,
+    #[prost(message, required, tag = 2)]
+    pub(crate) weight: u32,
 }
 
 #[derive(Clone, Message, PartialEq)]
@@ -212,6 +231,14 @@ pub(crate) struct ClusterLoadAssignment {
     pub(crate) cluster_name: String,
     #[prost(message, repeated, tag = 2)]
     pub(crate) endpoints: Vec<LocalityLbEndpoints>,
+    #[prost(message, required, tag = 4)]
+    pub(crate) policy: AssignmentPolicy,
+}
+
+#[derive(Message)]
+pub(crate) struct AssignmentPolicy {
+    #[prost(message, required, tag = 3)]
+    pub(crate) overprovisioning_factor: u32,
 }
 
 #[derive(Message)]

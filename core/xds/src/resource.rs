@@ -45,12 +45,18 @@ pub(crate) fn update(kind: Kind, nonce: u64, resources: Vec<Bytes>) -> Bytes {
     })
 }
 
-/// A listener that sends all calls to the cluster with the same name.
-pub(crate) fn listener(name: &str, policies: Vec<CallPolicy>) -> Bytes {
+/// A listener that divides the calls among `clusters` by their weights. Without these, the cluster with its own name gets all.
+pub(crate) fn listener(name: &str, clusters: &[(String, u32)], policies: Vec<CallPolicy>) -> Bytes {
+    let cluster = |it: &(String, u32)| proto::ClusterWeight { name: it.0.clone(), weight: it.1 };
+    let weighted = (!clusters.is_empty()).then(|| proto::WeightedCluster {
+        clusters: clusters.iter().map(cluster).collect(),
+        total_weight: clusters.iter().map(|it| it.1).sum(),
+    });
     let route = |CallPolicy { methods, timeout, retries }| proto::Route {
         r#match: methods,
         route: proto::RouteAction {
-            cluster: name.to_owned(),
+            cluster: weighted.is_none().then(|| name.to_owned()),
+            weighted_clusters: weighted.clone(),
             retry_policy: retries,
             max_stream_duration: timeout.map(|it| proto::MaxStreamDuration {
                 max_stream_duration: proto::Duration {
@@ -110,8 +116,15 @@ pub(crate) fn endpoints(name: &str, localities: Vec<Locality>) -> Bytes {
         }
     };
     let endpoints = localities.into_iter().map(locality).collect();
-    proto::ClusterLoadAssignment { cluster_name: name.to_owned(), endpoints }.encode_to_vec().into()
+    let policy = proto::AssignmentPolicy { overprovisioning_factor: OVERPROVISIONING };
+    proto::ClusterLoadAssignment { cluster_name: name.to_owned(), endpoints, policy }
+        .encode_to_vec()
+        .into()
 }
+
+/// In percent. With this, Envoy treats localities and priorities as gRPC does: each keeps all its calls while it has one
+/// endpoint that is not ejected.
+const OVERPROVISIONING: u32 = 1_000_000;
 
 const MANAGER: &str = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
 const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router";

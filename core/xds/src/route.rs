@@ -87,6 +87,14 @@ impl Route {
         builder.route
     }
 
+    /// The same route to the port that this tag names.
+    pub(crate) fn with_port(mut self, tag: &str) -> Self {
+        for target in self.splits.iter_mut().flat_map(|it| &mut it.1) {
+            tag.clone_into(&mut target.selection.tag);
+        }
+        self
+    }
+
     pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> {
         self.splits.iter().flat_map(|it| &it.1)
     }
@@ -134,7 +142,10 @@ impl<'a> Builder<'a> {
                 targets.extend(target.filter(|it| !targets.contains(it)));
             }
         }
-        self.route.splits.push((share, targets));
+        match self.route.splits.iter_mut().find(|it| it.1 == targets) {
+            Some(same) => same.0 += share,
+            None => self.route.splits.push((share, targets)),
+        }
     }
 
     fn failover(&mut self, at: &Reference, failover: &Value) -> Vec<Reference> {

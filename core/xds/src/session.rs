@@ -11,7 +11,7 @@ use tribune_base::time::{Duration, Instant};
 
 use crate::audience::Audience;
 use crate::discovery::{Cx, Output, StreamId, Subscriber};
-use crate::name;
+use crate::name::{self, LEN_MAX as NAME_LEN_MAX};
 use crate::request::{Request, place_of};
 use crate::resource::{self, Kind};
 use crate::source::AudienceKey;
@@ -225,8 +225,8 @@ impl Session {
         let mut targets = BTreeSet::new();
         for name in names {
             // A service is also in use if its entries send all calls to others.
-            if let Ok(name::Name::Service(service)) = name::parse(name, &cx.zone) {
-                targets.insert(Target::service(service));
+            if let Ok(name::Name::Service(it)) = name::parse(name, &cx.zone) {
+                targets.insert(Target::service(it.service));
             }
             for selection in audience.selections(name) {
                 targets.insert(match &*selection.datacenter {
@@ -308,6 +308,5 @@ const ALL: &str = "it asks for all listeners or clusters, and gets none. Define 
 /// An update ends with the resource that brings it to this length. gRPC refuses more than 4 MiB.
 const UPDATE_LEN: usize = 256 << 10;
 
-const NAME_LEN_MAX: usize = 512;
 const PROBLEMS_MAX: usize = 4;
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_api::acl::DownPolicy;
+use tribune_api::balance::TagAndPort;
 use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, MASS_FAILURE, Method, Request, Response, keeps_failed};
 use tribune_api::plan::Context;
@@ -30,6 +31,7 @@ pub(crate) enum Source {
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Selection {
     pub(crate) service: String,
+    /// It may [name a port](TagAndPort::in_tag).
     pub(crate) tag: String,
     pub(crate) filter: String,
     pub(crate) datacenter: String,
@@ -112,6 +114,8 @@ impl Source {
         let path = match self {
             Self::Entries(kind) => format!("/v1/config/{kind}"),
             Self::Instances(Selection { service, tag, filter, datacenter }) => {
+                // The API knows no named ports.
+                let tag = if TagAndPort::in_tag(tag).is_some() { "" } else { tag };
                 for (name, value) in [("tag", tag), ("filter", filter), ("dc", datacenter)] {
                     if !value.is_empty() {
                         _ = write!(parameters, "&{name}={}", utf8_percent_encode(value, RESERVED));
@@ -176,9 +180,11 @@ impl Query {
     fn rows(&self, response: &Response) -> Result<Rows, Failure> {
         let rows = match &self.source {
             Source::Entries(kind) => Entries::parse(kind, &response.body).map(Rows::Entries),
-            Source::Instances(_) => {
+            Source::Instances(Selection { tag, .. }) => {
                 let is_filtered = response.headers.iter().any(|it| it.0 == FILTERED);
-                Instances::parse(&response.body, is_filtered).map(Rows::Instances)
+                let fails_open =
+                    response.headers.iter().any(|it| it.0 == MASS_FAILURE && it.1 == "fail-open");
+                Instances::parse(&response.body, tag, fails_open, is_filtered).map(Rows::Instances)
             }
         };
         rows.map_err(|error| Failure::Unavailable(format!("the answer is invalid: {error}")))

@@ -1,5 +1,8 @@
 //! The machine between a model of the API and its clients.
 
+mod clients;
+mod renderings;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -1,16 +1,16 @@
 //! Aliases: names that are registered as the address of a node or an instance. They are followed
 //! within the zone.
 
-use tribune_state::Snapshot;
+use tribune_base::rng::Rng;
 use tribune_state::excerpt::Subject;
-use tribune_state::mesh::Route;
+use tribune_state::{Node, Service, Snapshot};
 
 use super::answer::query_ttl;
 use super::host::{self, Target};
-use super::lookup::Candidate;
 use super::name::{self, Lookup, NameError};
 use super::zone::Zone;
 use super::{Elsewhere, Owner, Record, RecordData, RecordKind, lookup};
+use crate::balance::{Order, TagAndPort};
 use crate::v1::query::{Execution, QuerySource, Resolved};
 
 /// Adds the record that makes `host` the canonical name of `owner`, and the records of `host`.
@@ -70,17 +70,23 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     let wan_addresses = zone.config.wan_addresses;
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {
-            let candidates = lookup::candidates(snapshot, zone.config, name, Route::Direct, tag);
-            let targets = candidates.into_iter().map(|it| target(it, kind, wan_addresses));
-            (targets.collect(), zone.config.service_ttl.of(name))
+            let (zone, mut targets) = (Zone { snapshot, ..*zone }, Vec::new());
+            let (wanted, rng) = (TagAndPort { tag, port: None }, &mut Rng::new(zone.seed));
+            lookup::select(&zone, name, wanted, kind, rng, |candidates, _| {
+                targets =
+                    candidates.map(|it| target(it.node, it.service, kind, wan_addresses)).collect();
+                targets.iter().any(|it| !matches!(it, Target::Ip(it) if !host::wanted(kind, *it)))
+            });
+            (targets, zone.config.service_ttl.of(name))
         }
         Lookup::PreparedQuery(name) => {
             let resolved = Resolved::find(snapshot, name).ok()?;
             let query_source = QuerySource { agent: zone.config.node.clone(), ip: None };
-            let execution = Execution { query_source, seed: zone.now_unix, ..Execution::default() };
+            let execution = Execution { query_source, seed: zone.seed, ..Execution::default() };
             let query = resolved.query();
-            let instances = execution.instances(query, snapshot, zone.coordinates);
-            let targets = instances.iter().map(|it| target(Candidate::of(it), kind, wan_addresses));
+            let instances = execution.instances(query, snapshot, zone.coordinates, Order::ByShare);
+            let targets =
+                instances.iter().map(|it| target(it.0.node, it.0.service, kind, wan_addresses));
             (targets.collect(), query_ttl(zone, &query.service.service, &query.dns_ttl))
         }
         Lookup::Node(name) => {
@@ -115,9 +121,14 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     Some(next)
 }
 
-fn target(instance: Candidate<'_>, kind: RecordKind, wan_addresses: bool) -> Target<'_> {
-    let of_node = || host::of_node(instance.node, kind, wan_addresses);
-    host::target(host::of_service(instance.service, kind, wan_addresses).unwrap_or_else(of_node))
+fn target<'a>(
+    node: &'a Node,
+    service: &'a Service,
+    kind: RecordKind,
+    wan_addresses: bool,
+) -> Target<'a> {
+    let of_node = || host::of_node(node, kind, wan_addresses);
+    host::target(host::of_service(service, kind, wan_addresses).unwrap_or_else(of_node))
 }
 
 /// More records than fit into a message.

@@ -14,6 +14,7 @@ use super::name::{self, Lookup, NameError, Parsed};
 use super::zone::{Excerpts, Zone};
 use super::{Answer, Config, Elsewhere, Owner, Question, Rcode, Record, RecordData, RecordKind};
 use super::{alias, lookup, service, soa, txt};
+use crate::balance::{self, TagAndPort};
 use crate::plan::Consistency;
 use crate::v1::coordinate::Coordinates;
 use crate::v1::query::{self, Execution, Failover, QuerySource, Resolved};
@@ -113,13 +114,14 @@ fn answer_in(
     excerpts: Option<Excerpts<'_>>,
 ) -> Answer {
     let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
-    let parsed = name::parse(&name, config);
+    let (parsed, port) = name::parse_with_port(&name, config);
     let domain = match parsed {
         Err(NameError::OutsideDomain) => return elsewhere(Rcode::Refused),
         Err(NameError::Unknown { domain }) | Ok(Parsed { domain, .. }) => domain,
     };
     let datacenter = &config.datacenter;
-    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix, excerpts };
+    let seed = rng.draw();
+    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix, seed, excerpts };
     let mut answer = Answer { authoritative: true, ..Answer::default() };
     let exists = match (parsed, question.kind) {
         (Ok(Parsed { lookup: Lookup::Reverse(address), .. }), _) => {
@@ -137,7 +139,7 @@ fn answer_in(
             true
         }
         (Err(_), _) => false,
-        (Ok(parsed), _) => below(&zone, question, &name, parsed, rng, &mut answer),
+        (Ok(parsed), _) => below(&zone, question, &name, parsed, port, rng, &mut answer),
     };
     if !exists {
         let elsewhere = answer.elsewhere.take();
@@ -169,6 +171,7 @@ fn below(
     question: &Question<'_>,
     name: &str,
     parsed: Parsed<'_>,
+    port: Option<&str>,
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
@@ -189,14 +192,29 @@ fn below(
         Lookup::Apex | Lookup::Inner => true,
         Lookup::Location { .. } if !matches!(question.kind, RecordKind::Srv) => false,
         Lookup::Service { name: service, tag } | Lookup::Location { name: service, tag } => {
-            of_service(zone, question, name, service, tag, rng, answer)
+            let wanted = lookup::wanted(tag, port, question.kind);
+            of_service(zone, question, name, service, wanted, rng, answer)
+                || has_names_below(zone, service, tag)
         }
         Lookup::Mesh(service, route) => {
-            let mut candidates =
-                lookup::candidates(zone.snapshot, zone.config, service, route, None);
-            rng.shuffle(&mut candidates);
+            let all = lookup::candidates(
+                zone.snapshot,
+                zone.config,
+                (service, route),
+                TagAndPort::default(),
+            );
+            let all = all.into_iter().map(|it| (it, it.placement)).collect();
+            let drawn = balance::shuffle(all, lookup::order_for(question.kind), rng.draw());
             let ttl = zone.config.service_ttl.of(service);
-            of_candidates(zone, question, name, &mut candidates.into_iter(), ttl, rng, answer)
+            of_candidates(
+                zone,
+                question,
+                name,
+                &mut drawn.into_iter().map(|it| it.0),
+                ttl,
+                rng,
+                answer,
+            )
         }
         Lookup::PreparedQuery(query) => of_query(zone, question, name, query, rng, answer),
         Lookup::Node(name) => {
@@ -210,18 +228,27 @@ fn below(
     }
 }
 
-/// Adds the records of a service, only those with a tag if there is one. Returns whether there is an instance.
+/// Whether a name without instances may have others below it, and so exists (RFC 8020). Those are `_NAME._TAG.service`
+/// and `NAME.port.SERVICE.service`.
+fn has_names_below(zone: &Zone<'_>, service: &str, tag: Option<&str>) -> bool {
+    match tag {
+        None => service.starts_with('_'),
+        Some(tag) => tag == "port" && zone.snapshot.statuses(service).next().is_some(),
+    }
+}
+
+/// Adds the records of the wanted instances of a service. Returns whether there is one.
 fn of_service<'a>(
     zone: &Zone<'a>,
     question: &Question<'_>,
     name: &str,
     service: &str,
-    tag: Option<&'a str>,
+    wanted: TagAndPort<'a>,
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
     let (ttl, mut exists) = (zone.config.service_ttl.of(service), false);
-    lookup::select(zone, service, tag, question.kind, rng, |candidates, rng| {
+    lookup::select(zone, service, wanted, question.kind, rng, |candidates, rng| {
         exists = of_candidates(zone, question, name, candidates, ttl, rng, answer);
         !answer.answers.is_empty()
     });
@@ -265,8 +292,12 @@ fn of_query(
     rng: &mut Rng,
     answer: &mut Answer,
 ) -> bool {
+    let (resolved, order) =
+        (Resolved::find(zone.snapshot, query), lookup::order_for(question.kind));
     if let Some(found) = question.found {
-        let candidates = &mut found.instances.iter().map(|it| Candidate::of(&it.borrow()));
+        let rules = resolved.map(|it| it.query().service.clone()).unwrap_or_default();
+        let placed = found.placed(&rules, zone.datacenter, order, rng.draw());
+        let candidates = &mut placed.into_iter().map(Candidate::of);
         let client = zone.config.client_datacenter.as_ref().unwrap_or(&zone.config.datacenter);
         let wan_addresses = zone.config.translate_wan_addrs && found.datacenter != *client;
         let config = &Config { wan_addresses, ..zone.config.clone() };
@@ -274,7 +305,7 @@ fn of_query(
         let ttl = query_ttl(zone, &found.service, &found.ttl);
         return of_candidates(zone, question, name, candidates, ttl, rng, answer);
     }
-    let Ok(resolved) = Resolved::find(zone.snapshot, query) else { return false };
+    let Ok(resolved) = resolved else { return false };
     let found = resolved.query();
     let agent =
         [&question.query_source.agent, &zone.config.node].into_iter().find(|it| !it.is_empty());
@@ -291,9 +322,8 @@ fn of_query(
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }
-    let instances =
-        execution.draw(found, zone.snapshot, zone.coordinates, question.kind != RecordKind::Srv);
-    let candidates = &mut instances.map(|it| Candidate::of(&it));
+    let candidates =
+        &mut execution.draw(found, zone.snapshot, zone.coordinates, order).map(Candidate::of);
     let ttl = query_ttl(zone, &found.service.service, &found.dns_ttl);
     of_candidates(zone, question, name, candidates, ttl, rng, answer)
 }

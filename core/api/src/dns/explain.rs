@@ -1,11 +1,11 @@
 //! Which instances of a service DNS returns, and why it omits the others. It asks the code that selects them for answers.
 
 use std::collections::BTreeMap;
-use std::iter;
 
 use tribune_acl::{Access, Resource};
 use tribune_base::rng::Rng;
 use tribune_base::text::is_dns_label;
+use tribune_state::mesh::Route;
 use tribune_state::{Instance, Reader, Status};
 
 use super::host::{self, Target};
@@ -13,6 +13,7 @@ use super::lookup::{self, Candidate};
 use super::name::{self, Lookup};
 use super::zone::Zone;
 use super::{Config, RecordKind, service};
+use crate::balance::{ServiceLookup, TagAndPort};
 use crate::v1::coordinate::Coordinates;
 
 /// What DNS answers about one service.
@@ -20,7 +21,7 @@ pub(crate) struct Explanation<'a> {
     /// The full name of the service. `None`: no question can have it.
     pub(crate) name: Option<String>,
     /// `None`: the token for DNS is invalid.
-    zone: Option<Zone<'a>>,
+    lookup: Option<(Reader<'a>, ServiceLookup<'a>)>,
     /// The types of the records that lead to each instance, by its node and its id.
     records: BTreeMap<(&'a str, &'a str), Vec<&'static str>>,
 }
@@ -57,6 +58,7 @@ impl<'a> Explanation<'a> {
             datacenter: &config.datacenter,
             domain: &config.domain,
             now_unix: 0,
+            seed: 0,
             excerpts: None,
         });
         let service = service.to_ascii_lowercase();
@@ -64,10 +66,10 @@ impl<'a> Explanation<'a> {
         let wanted = Lookup::Service { name: &service, tag: None };
         let is_found = is_dns_label(&service)
             && name::parse(&name, config).is_ok_and(|it| it.lookup == wanted);
-        let mut records = BTreeMap::<_, Vec<_>>::new();
+        let (all, mut records) = (TagAndPort::default(), BTreeMap::<_, Vec<_>>::new());
         if let Some(zone) = zone.as_ref().filter(|_| is_found) {
             for kind in [RecordKind::A, RecordKind::Aaaa, RecordKind::Srv] {
-                lookup::select(zone, &service, None, kind, &mut Rng::new(0), |candidates, _| {
+                lookup::select(zone, &service, all, kind, &mut Rng::new(0), |candidates, _| {
                     let found = with_records(zone, kind, &name, candidates);
                     for (candidate, record) in &found {
                         let types = records
@@ -83,7 +85,8 @@ impl<'a> Explanation<'a> {
                 });
             }
         }
-        Self { name: is_found.then_some(name), zone, records }
+        let lookup = rows.map(|it| (it, lookup::begin(it, config, (&service, Route::Direct), all)));
+        Self { name: is_found.then_some(name), lookup, records }
     }
 
     /// The types of the records that can lead to an instance with this status.
@@ -99,14 +102,17 @@ impl<'a> Explanation<'a> {
         if self.name.is_none() {
             return Err(Omission::Name);
         }
-        let Zone { snapshot, config, .. } = self.zone.ok_or(Omission::InvalidToken)?;
+        let (snapshot, lookup) = self.lookup.ok_or(Omission::InvalidToken)?;
         for (resource, name) in [(Resource::Service, &service.name), (Resource::Node, &node.name)] {
             if snapshot.permissions().access(resource, name.as_bytes()) < Access::Read {
                 return Err(Omission::Denied(resource));
             }
         }
-        let mut usable = lookup::usable(iter::once((instance, status)), snapshot, config, None);
-        Err(if usable.next().is_some() { Omission::OtherZone } else { Omission::Unhealthy })
+        Err(if lookup.judge((instance, status)).is_usable() {
+            Omission::OtherZone
+        } else {
+            Omission::Unhealthy
+        })
     }
 }
 

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   [tag.]web.service[.dc1].consul      instances of a service; a tag may have dots
-//!   grpc.port.web.service[.dc1].consul  those that have a port of this name, which is parsed like a tag
+//!   web.service.grpc.port.consul        their port of this name; `dc1.dc` may precede or follow `grpc.port`
+//!   grpc.port.web.service[.dc1].consul  the same, which is parsed like a tag
 //!   _web._tag.service[.dc1].consul      the same in the form of RFC 2782; `_tcp` stands for any tag
 //!   _web._tag[.dc1].consul              the same, for SRV records only
 //!   web.connect[.dc1].consul            the proxies of a service; `ingress`: its gateways
 //!   n1.node[.dc1].consul                a node; its name may have dots
 //!   0a000001.addr[.dc1].consul          an address, in hexadecimal
 //!   db.query[.dc1].consul               a prepared query; its name may have dots
+//!   _db._tcp.query[.dc1].consul         the same in the form of RFC 2782
 //!   1.0.0.10.in-addr.arpa               the reverse name of an address
 //! ```
 
@@ -91,16 +93,56 @@ enum Kind {
 
 /// Parses `name`, which is in lower case and without the last dot.
 pub fn parse<'a>(name: &'a str, config: &'a Config) -> Result<Parsed<'a>, NameError<'a>> {
+    parse_with_port(name, config).0
+}
+
+/// Like [`parse`], and also returns the port that stands right of the service.
+#[doc(hidden)]
+pub fn parse_with_port<'a>(
+    name: &'a str,
+    config: &'a Config,
+) -> (Result<Parsed<'a>, NameError<'a>>, Option<&'a str>) {
     let zone = in_zone(name, config);
     // The own zone may be below `home.arpa` (RFC 8375).
     if (name == "arpa" || name.ends_with(".arpa")) && zone.is_none_or(|it| !it.1.ends_with(".arpa"))
     {
         let lookup = Lookup::Reverse(reverse::parse(name));
-        return Ok(Parsed { lookup, datacenter: None, domain: &config.domain });
+        return (Ok(Parsed { lookup, datacenter: None, domain: &config.domain }), None);
     }
-    let (ours, domain) = zone.ok_or(NameError::OutsideDomain)?;
+    let Some((ours, domain)) = zone else { return (Err(NameError::OutsideDomain), None) };
     let found = |(lookup, datacenter)| Parsed { lookup, datacenter, domain };
-    below(ours).map(found).ok_or(NameError::Unknown { domain })
+    if let Some((meaning, port)) = below_port(ours) {
+        return (Ok(found(meaning)), Some(port));
+    }
+    (below(ours).map(found).ok_or(NameError::Unknown { domain }), None)
+}
+
+/// What a name stands for, and its datacenter.
+type Meaning<'a> = (Lookup<'a>, Option<&'a str>);
+
+/// Parses the labels of a service that end with `NAME.port`, or with that and `NAME.dc`, and the names above these.
+/// Also returns the name of the port.
+fn below_port(ours: &str) -> Option<(Meaning<'_>, &str)> {
+    let (rest, datacenter) = match ours.strip_suffix(".dc").and_then(|it| it.rsplit_once('.')) {
+        Some((rest, datacenter)) => (rest, Some(datacenter)),
+        None => (ours, None),
+    };
+    let rest = if rest == "port" { "" } else { rest.strip_suffix(".port")? };
+    let (rest, port) = rest.rsplit_once('.').unwrap_or(("", rest));
+    let (lookup, earlier) = below(rest)?;
+    let lookup = match lookup {
+        _ if earlier.is_some() && datacenter.is_some() => return None,
+        Lookup::Service { .. } | Lookup::Location { .. } => lookup,
+        Lookup::Apex | Lookup::Inner if earlier.is_none() || rest.ends_with(".dc") => Lookup::Inner,
+        Lookup::Apex
+        | Lookup::Inner
+        | Lookup::Mesh(..)
+        | Lookup::Node(_)
+        | Lookup::Address(_)
+        | Lookup::PreparedQuery(_)
+        | Lookup::Reverse(_) => return None,
+    };
+    Some(((lookup, earlier.or(datacenter)), port))
 }
 
 /// Splits `name` into its own part and the name of the zone. If both names of the zone match, the
@@ -120,7 +162,7 @@ fn in_zone<'a>(name: &'a str, config: &'a Config) -> Option<(&'a str, &'a str)> 
 }
 
 /// Parses the labels left of the zone's name. Returns what they stand for, and the datacenter.
-fn below(ours: &str) -> Option<(Lookup<'_>, Option<&str>)> {
+fn below(ours: &str) -> Option<Meaning<'_>> {
     if ours.is_empty() {
         return Some((Lookup::Apex, None));
     }
@@ -158,7 +200,7 @@ fn of_kind(kind: Kind, path: &str) -> Option<Lookup<'_>> {
         _ if path.is_empty() => Lookup::Inner,
         Kind::Mesh(route) => Lookup::Mesh(path, route),
         // Names in the form of RFC 2782 are below this one.
-        Kind::Service if path == "_tcp" => Lookup::Inner,
+        Kind::Service | Kind::PreparedQuery if path == "_tcp" => Lookup::Inner,
         Kind::Service => {
             let (name, tag) = rfc_2782(path).unwrap_or_else(|| match path.rsplit_once('.') {
                 Some((tag, name)) => (name, Some(tag)),
@@ -167,14 +209,17 @@ fn of_kind(kind: Kind, path: &str) -> Option<Lookup<'_>> {
             Lookup::Service { name, tag }
         }
         Kind::Node => Lookup::Node(path),
-        Kind::PreparedQuery => Lookup::PreparedQuery(path),
+        Kind::PreparedQuery => {
+            let protocol = path.rsplit_once('.').filter(|it| it.1.starts_with('_'));
+            Lookup::PreparedQuery(protocol.and_then(|it| it.0.strip_prefix('_')).unwrap_or(path))
+        }
         Kind::Address => Lookup::Address(hexadecimal(path)?),
     })
 }
 
 /// Parses a name without a type: the short form of RFC 2782, or a datacenter.
-fn kindless(ours: &str) -> Option<(Lookup<'_>, Option<&str>)> {
-    if ours == "_tcp" {
+fn kindless(ours: &str) -> Option<Meaning<'_>> {
+    if ours == "_tcp" || ours == "dc" {
         return Some((Lookup::Inner, None));
     }
     if !ours.starts_with('_') {
@@ -249,6 +294,8 @@ mod tests {
             ("n1.node.consul", Some((Lookup::Node("n1"), None))),
             ("n1.rack.node.dc1.consul", Some((Lookup::Node("n1.rack"), Some("dc1")))),
             ("a.b.query.consul", Some((Lookup::PreparedQuery("a.b"), None))),
+            ("_a.b._tcp.query.consul", Some((Lookup::PreparedQuery("a.b"), None))),
+            ("_a.query.consul", Some((Lookup::PreparedQuery("_a"), None))),
             // Nodes and services can have the name of a type; the rightmost label counts.
             ("node.node.consul", Some((Lookup::Node("node"), None))),
             ("query.service.consul", Some((service("query", None), None))),
@@ -279,6 +326,36 @@ mod tests {
                 None => assert_eq!(got, Err(NameError::Unknown { domain: "consul" }), "{name}"),
             }
         }
+    }
+
+    #[test]
+    fn a_port_and_a_datacenter_follow_the_service_in_any_order() {
+        let (web, config) = (service("web", None), Config::new("dc1"));
+        let cases = [
+            ("web.service.admin.port", web, None, Some("admin")),
+            ("web.service.admin.port.dc2.dc", web, Some("dc2"), Some("admin")),
+            ("web.service.dc2.dc.admin.port", web, Some("dc2"), Some("admin")),
+            ("v2.web.service.query.port", service("web", Some("v2")), None, Some("query")),
+            ("_web._tcp.admin.port", location("web", None), None, Some("admin")),
+            // These have the meaning that they had before.
+            ("admin.port.web.service", service("web", Some("admin.port")), None, None),
+            ("web.service.port", web, Some("port"), None),
+            ("x.port.service", service("port", Some("x")), None, None),
+        ];
+        for (name, lookup, datacenter, port) in cases {
+            let name = format!("{name}.consul");
+            let want = Parsed { lookup, datacenter, domain: "consul" };
+            assert_eq!(parse_with_port(&name, &config), (Ok(want), port), "{name}");
+        }
+        for name in ["web.service.admin.port.dc1.dc.consul", "web.service.dc1.dc.admin.port.consul"]
+        {
+            for (at, _) in name.match_indices('.') {
+                let above = parse(&name[at + 1..], &config).unwrap();
+                assert!(matches!(above.lookup, Lookup::Inner | Lookup::Apex), "{above:?}");
+                assert!(above.datacenter.is_none_or(|it| it == "dc1"), "{above:?}");
+            }
+        }
+        assert!(parse("n1.node.admin.port.consul", &config).is_err());
     }
 
     #[test]

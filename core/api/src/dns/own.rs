@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tribune_state::Reader;
 use tribune_state::mesh::Route;
+use tribune_state::{HealthInstance, Reader};
 
 use super::lookup::{self, Candidate};
 use super::name::{self, Lookup};
 use super::zone::Zone;
 use super::{Config, Question, service};
+use crate::balance::TagAndPort;
 use crate::repeated::{Instance, OWN_MAX, OwnHealth};
 use crate::v1::coordinate::Coordinates;
 use crate::v1::query::{Execution, Resolved};
@@ -37,13 +38,14 @@ pub struct OwnRecords {
 
 impl OwnRecords {
     /// Finds the instances on the node of `config`. `None`: the name has none.
-    pub fn find(
+    pub fn find<'a>(
         question: &Question<'_>,
-        (snapshot, coordinates): (Reader<'_>, &Coordinates),
+        (snapshot, coordinates): (Reader<'a>, &Coordinates),
         config: &Config,
     ) -> Option<Self> {
         let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
-        let (parsed, datacenter) = (name::parse(&name, config).ok()?, &config.datacenter);
+        let (parsed, port) = name::parse_with_port(&name, config);
+        let (parsed, datacenter) = (parsed.ok()?, &config.datacenter);
         let mut own = Self { only_passing: config.only_passing, ..Self::default() };
         let services = snapshot.snapshot().all().node_services(&config.node).1?.services;
         let lacks = |name: &str| !services.iter().any(|it| it.name.eq_ignore_ascii_case(name));
@@ -53,10 +55,15 @@ impl OwnRecords {
             }
             _ if parsed.datacenter.is_some_and(|it| it != datacenter) => return None,
             Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
-                own.tags.extend(tag.map(str::to_owned));
-                lookup::candidates(snapshot, config, name, Route::Direct, tag)
+                let wanted = lookup::wanted(tag, port, question.kind);
+                own.tags.extend(
+                    tag.and_then(TagAndPort::in_tag).unwrap_or(wanted).tag.map(str::to_owned),
+                );
+                lookup::candidates(snapshot, config, (name, Route::Direct), wanted)
             }
-            Lookup::Mesh(name, route) => lookup::candidates(snapshot, config, name, route, None),
+            Lookup::Mesh(name, route) => {
+                lookup::candidates(snapshot, config, (name, route), TagAndPort::default())
+            }
             Lookup::PreparedQuery(name) => {
                 let resolved = Resolved::find(snapshot, name).ok()?;
                 let query = resolved.query();
@@ -67,7 +74,13 @@ impl OwnRecords {
                 own.ignored_checks = query.service.ignore_check_ids.clone().unwrap_or_default();
                 own.tags = query.service.tags.clone().unwrap_or_default();
                 let instances = Execution::default().selected(query, snapshot);
-                instances.iter().map(Candidate::of).collect()
+                let candidate = |(it, placement): (HealthInstance<'a>, _)| Candidate {
+                    node: it.node,
+                    service: it.service,
+                    placement,
+                    named_port: None,
+                };
+                instances.into_iter().map(candidate).collect()
             }
             Lookup::Address(_)
             | Lookup::Apex
@@ -80,8 +93,16 @@ impl OwnRecords {
             return None;
         }
         let domain = parsed.domain;
-        let zone =
-            Zone { config, snapshot, coordinates, datacenter, domain, now_unix: 0, excerpts: None };
+        let zone = Zone {
+            config,
+            snapshot,
+            coordinates,
+            datacenter,
+            domain,
+            now_unix: 0,
+            seed: 0,
+            excerpts: None,
+        };
         let destination = |it| service::destination(&zone, question.kind, &name, it);
         let shared: BTreeSet<_> =
             candidates.iter().filter(|it| !is_own(it)).map(destination).collect();

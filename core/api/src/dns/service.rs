@@ -102,7 +102,7 @@ pub(super) fn hosts(
             let owner = zone.node_name(&node.name);
             rows.extend(txt::rows(node, &Owner::Name(owner), ttl, rng));
         }
-        let data = RecordData::Srv { priority: 1, weight: candidate.weight(), port, target };
+        let data = RecordData::Srv { priority: 1, weight: candidate.placement.share, port, target };
         answer.answers.push(Record::of_question(ttl, data));
     }
 }

@@ -8,6 +8,7 @@ use super::host::{self, Target};
 use super::lookup;
 use super::zone::Zone;
 use super::{Record, RecordData, SoaData};
+use crate::balance::TagAndPort;
 
 /// The start of authority. Clients cache for its TTL that a name does not exist (RFC 2308, section
 /// 3).
@@ -28,8 +29,12 @@ pub(super) fn record(zone: &Zone<'_>) -> Record {
 
 /// Some healthy servers as name servers, in random order, and their addresses.
 pub(super) fn name_servers(zone: &Zone<'_>, rng: &mut Rng) -> (Vec<Record>, Vec<Record>) {
-    let mut servers =
-        lookup::candidates(zone.snapshot, zone.config, SERVERS_SERVICE, Route::Direct, None);
+    let mut servers = lookup::candidates(
+        zone.snapshot,
+        zone.config,
+        (SERVERS_SERVICE, Route::Direct),
+        TagAndPort::default(),
+    );
     rng.shuffle(&mut servers);
     servers.truncate(NAME_SERVERS_MAX);
 

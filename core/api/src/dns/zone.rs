@@ -23,6 +23,8 @@ pub(super) struct Zone<'a> {
     pub domain: &'a str,
     /// The serial number of the zone: seconds since 1970.
     pub now_unix: u64,
+    /// Determines the order of the instances that aliases lead to.
+    pub seed: u64,
     /// Where aliases find their rows, if `snapshot` is only an excerpt.
     pub excerpts: Option<Excerpts<'a>>,
 }

@@ -5,12 +5,10 @@ use std::slice;
 use tribune_acl::{Caller, Visibility};
 use tribune_base::id::Index;
 use tribune_state::mesh::Route;
-use tribune_state::{
-    Check, HealthInstance, Locality, Reader, Snapshot, Status, Topic, aggregate, catalog,
-};
+use tribune_state::{Check, HealthInstance, Reader, Snapshot, Status, Topic, catalog};
 
 use crate::ask::{self, Ask};
-use crate::balance::{self, Zones};
+use crate::balance::{Placement, ServiceLookup};
 use crate::endpoint::{Endpoint, Listing, Properties};
 use crate::evaluate::{
     Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
@@ -260,47 +258,29 @@ fn instances(
     } else {
         &mut cx.snapshot.routed(service, selection.route).into_iter()
     };
-    let is_listed = |it: &HealthInstance<'_>| !passing || is_passing(it) || cx.snapshot.is_kept(it);
     let is_selected = |it: &HealthInstance<'_>| is_wanted(it, tags, false, selection, cx.steps);
-    let wanted: &mut dyn Iterator<Item = _> = match &selection.preferred_zone {
+    let needs_rules = passing || selection.preferred_zone.is_some();
+    let wants = |it| cx.snapshot.health_of(it).is_some_and(|it| is_selected(&it));
+    let lookup = needs_rules
+        .then(|| ServiceLookup::new(cx.snapshot, (service, selection.route), passing, wants));
+    let is_listed = |it: &HealthInstance<'_>| {
+        !passing || is_passing(it) || lookup.is_some_and(|rules| rules.judge_checks(it).is_usable())
+    };
+    let wanted: &mut dyn Iterator<Item = _> = match selection.preferred_zone.as_ref().zip(lookup) {
         None => &mut all.filter(|it| is_listed(it) && is_selected(it)),
-        Some(caller) => {
-            &mut for_zone(caller, all.filter(is_selected).collect(), is_listed, cx).into_iter()
+        Some((caller, lookup)) => {
+            let all: Vec<_> = all.filter(is_selected).collect();
+            let mut placed: Vec<(Placement, _)> =
+                lookup.place(&all, caller).into_iter().zip(all).collect();
+            placed.retain(|it| !it.0.is_standby() && is_listed(&it.1));
+            placed.sort_by_key(|it| !it.0.is_in_own_zone);
+            &mut placed.into_iter().map(|it| it.1)
         }
     };
     let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
     selection
         .render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
         .map(|it| it.about(service, cx.snapshot))
-}
-
-/// The listed instances in the zones that should get calls of `caller`, those in its own zone first.
-fn for_zone<'a>(
-    caller: &Locality,
-    all: Vec<HealthInstance<'a>>,
-    is_listed: impl Fn(&HealthInstance<'_>) -> bool,
-    cx: &QueryContext<'_>,
-) -> Vec<HealthInstance<'a>> {
-    let localities: Vec<_> = all.iter().map(|it| it.service.locality()).collect();
-    let mut zones = Zones::new(caller);
-    for (instance, locality) in all.iter().zip(&localities) {
-        let status = aggregate(instance.checks.iter().copied());
-        let is_healthy = matches!(status, Status::Passing | Status::Warning);
-        let is_usable = is_listed(instance) && (is_healthy || cx.snapshot.is_kept(instance));
-        let weight = if is_usable { balance::weight(instance.service, status) } else { 0 };
-        zones.add(locality, weight.into());
-    }
-    let shares = zones.shares();
-    let (mut own, mut others) = (Vec::new(), Vec::new());
-    for (instance, locality) in all.into_iter().zip(&localities).filter(|it| is_listed(&it.0)) {
-        match &shares {
-            Some(shares) if shares.per_weight(locality) == 0.0 => {}
-            Some(shares) if shares.is_own(locality) => own.push(instance),
-            Some(_) | None => others.push(instance),
-        }
-    }
-    own.extend(others);
-    own
 }
 
 /// What a list of checks is ordered by.

@@ -117,10 +117,10 @@ impl Key for AnswerKey {
     }
 }
 
-/// Returns what the name of a question stands for, and its tag.
+/// Returns what the name of a question stands for, and its tag and port.
 fn meaning(question: &Question<'_>, config: &Config) -> (String, Option<String>) {
     let text = question.name.to_ascii_lowercase();
-    let Ok(parsed) = name::parse(&text, config) else { return (text, None) };
+    let (Ok(parsed), port) = name::parse_with_port(&text, config) else { return (text, None) };
     let (lookup, tag) = match (parsed.lookup, question.kind) {
         // Names of RFC 2782 exist only for the type SRV.
         (Lookup::Service { name, tag }, _) | (Lookup::Location { name, tag }, RecordKind::Srv) => {
@@ -129,7 +129,8 @@ fn meaning(question: &Question<'_>, config: &Config) -> (String, Option<String>)
         (other, _) => (other, None),
     };
     let datacenter = parsed.datacenter.unwrap_or(&config.datacenter);
-    (format!("{datacenter} {lookup:?}"), tag.map(str::to_owned))
+    let with_port = port.map(|it| format!("{} {it}", tag.unwrap_or_default()));
+    (format!("{datacenter} {lookup:?}"), with_port.or_else(|| tag.map(str::to_owned)))
 }
 
 impl Verdict {

@@ -69,9 +69,10 @@ impl<'a> Reader<'a> {
             // This text also has the named ports.
             let place = service.mesh.as_ref().and_then(|it| it.locality.as_deref());
             let weights = [service.weights.passing, service.weights.warning];
-            let is_kept = self.state.all().keeps(instance, status);
+            let is_kept = self.state.all().mass_failure_keeps(instance, status);
+            let condition = self.condition(instance, status);
             let members = classes
-                .entry((&service.tags, place, weights, status, is_kept))
+                .entry((&service.tags, place, weights, condition, is_kept))
                 .or_insert_with(|| Members { locality: service.locality(), numbers: Vec::new() });
             members.numbers.push(number);
         }

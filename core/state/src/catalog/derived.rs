@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
         self,
         service: &str,
         seed: u64,
-    ) -> impl Iterator<Item = (Instance<'a>, Status)> {
+    ) -> impl Iterator<Item = (Instance<'a>, Status)> + use<'a> {
         let group = named(&self.state.catalog.groups, service);
         let order = Rng::new(seed).permutation(group.map_or(0, |it| it.instances.len()));
         order.filter_map(move |n| self.status(group?, n))

@@ -6,8 +6,9 @@ use super::{Group, Instance, SERF_HEALTH, Status, Table, named};
 use crate::reader::Reader;
 
 /// The condition of an instance, from the best to the worst.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Condition {
+pub enum Condition {
     Passing,
     Warning,
     Critical,
@@ -44,7 +45,7 @@ impl Table {
 impl<'a> Reader<'a> {
     /// Whether a service fails open now. Its topic is [`Topic::Health`](super::Topic::Health).
     pub fn is_failing_open(self, service: &str) -> bool {
-        self.kept_condition(service).is_some() && self.sees(Resource::Service, service)
+        self.fail_open_condition(service).is_some() && self.sees(Resource::Service, service)
     }
 
     /// The names of these services, in lower case. Their topic is [`Topic::All`](super::Topic::All).
@@ -52,14 +53,15 @@ impl<'a> Reader<'a> {
         self.state.mesh.services_with_policy().filter(move |it| self.is_failing_open(it))
     }
 
-    /// Whether clients get an instance with this status because its service fails open.
-    pub(crate) fn fails_open_with(self, instance: Instance<'_>, status: Status) -> bool {
-        let kept = self.kept_condition(&instance.service.name);
-        kept.is_some_and(|it| it == self.state.catalog.condition(instance, status))
+    /// The condition of an instance with this status.
+    #[doc(hidden)]
+    pub fn condition(self, instance: Instance<'_>, status: Status) -> Condition {
+        self.state.catalog.condition(instance, status)
     }
 
-    /// The condition of the instances that stand in for passing ones. `None`: the service does not fail open now.
-    fn kept_condition(self, service: &str) -> Option<Condition> {
+    /// The best condition among the instances of a service. `None`: it does not fail open now.
+    #[doc(hidden)]
+    pub fn fail_open_condition(self, service: &str) -> Option<Condition> {
         if !self.lookup_policy(service).fails_open {
             return None;
         }

@@ -20,8 +20,9 @@ fn answers(state: &Snapshot, subject: &Subject) -> String {
     match subject {
         Subject::Service(name) => {
             let (index, health) = all.health_service(name);
-            let kept: Vec<_> = health.iter().map(|it| all.is_kept(it)).collect();
             let statuses: Vec<_> = all.statuses(name).collect();
+            let kept = statuses.iter().map(|it| all.mass_failure_keeps(it.0, it.1));
+            let kept = (Vec::from_iter(kept), all.fail_open_condition(name));
             let others = (all.service(name), all.service_checks(name), all.is_failing_open(name));
             format!("{index} {health:?} {kept:?} {statuses:?} {others:?}")
         }

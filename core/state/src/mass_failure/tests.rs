@@ -39,9 +39,8 @@ fn kept(store: &Store) -> String {
     let saved = Store::restore(store.view().to_chunks()).unwrap();
     assert_eq!(saved.view().mass_failure, store.view().mass_failure);
     let rows = store.view().all();
-    let instances = rows.health_service("web").1.into_iter();
-    let kept = instances.filter(|it| rows.is_kept(it));
-    kept.map(|it| it.node.name.as_str()).collect()
+    let kept = rows.statuses("web").filter(|it| rows.mass_failure_keeps(it.0, it.1));
+    kept.map(|it| it.0.node.name.as_str()).collect()
 }
 
 #[test]

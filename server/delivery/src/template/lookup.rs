@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use gotmpl::Value;
 
+use super::instances;
 use super::names::is_usual;
 use super::rows::{get, items, text};
 use super::value::{from_bytes, list, record, string};
@@ -114,18 +115,9 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     }
     let source =
         Source::parse(rest, |_| What::Health { service: unmask(service), near: unmask(near) })?;
-    let tag = unmask(tag);
-    let is_tag = |it: &Value| it.as_str().is_some_and(|it| it.eq_ignore_ascii_case(&tag));
     let kept = run.data.answer(&source).map(|it| Arc::clone(&it.kept)).unwrap_or_default();
-    let has_status = |it: &Value| {
-        statuses.contains(&text(it, "Status"))
-            || statuses.contains(&"passing") && kept.contains(text(it, "Node"), text(it, "ID"))
-    };
-    let is_wanted = |it: &&Value| {
-        (statuses.contains(&"any") || has_status(it))
-            && (tag.is_empty() || items(get(it, "Tags")).iter().any(is_tag))
-    };
-    let instances = list(items(&run.read_list(&source)).iter().filter(is_wanted).cloned());
+    let all = run.read_list(&source);
+    let instances = list(instances::select(items(&all), &unmask(tag), &statuses, &kept));
     if !instances.is_truthy() {
         run.data.confirm_empty(&source)?;
     }

@@ -2,6 +2,7 @@
 
 mod collection;
 mod expression;
+mod instances;
 mod lookup;
 mod maps;
 mod member;

@@ -95,23 +95,36 @@ fn instance(row: &Json) -> Value {
     let has_address = service["Address"].as_str().is_some_and(|it| !it.is_empty());
     let address = |it: &Json| record([("Address", word(&it["Address"])), number(it, "Port")]);
     let weights = &service["Weights"];
-    record([
-        ("Node", word(&node["Node"])),
-        ("NodeID", word(&node["ID"])),
-        ("NodeAddress", word(&node["Address"])),
-        ("NodeTaggedAddresses", map(&node["TaggedAddresses"], word)),
-        ("NodeMeta", map(&node["Meta"], word)),
-        ("ServiceMeta", map(&service["Meta"], word)),
-        ("Address", word(&if has_address { service } else { node }["Address"])),
-        ("ServiceTaggedAddresses", map(&service["TaggedAddresses"], address)),
-        ("ID", word(&service["ID"])),
-        ("Name", word(&service["Service"])),
-        ("Tags", sorted_texts(&service["Tags"])),
-        ("Checks", checks.clone()),
-        ("Status", string(status(items(&checks)))),
-        number(service, "Port"),
-        ("Weights", record([number(weights, "Passing"), number(weights, "Warning")])),
-    ])
+    record(
+        [
+            ("Node", word(&node["Node"])),
+            ("NodeID", word(&node["ID"])),
+            ("NodeAddress", word(&node["Address"])),
+            ("NodeTaggedAddresses", map(&node["TaggedAddresses"], word)),
+            ("NodeMeta", map(&node["Meta"], word)),
+            ("ServiceMeta", map(&service["Meta"], word)),
+            ("Address", word(&if has_address { service } else { node }["Address"])),
+            ("ServiceTaggedAddresses", map(&service["TaggedAddresses"], address)),
+            ("ID", word(&service["ID"])),
+            ("Name", word(&service["Service"])),
+            ("Tags", sorted_texts(&service["Tags"])),
+            ("Checks", checks.clone()),
+            ("Status", string(status(items(&checks)))),
+            number(service, "Port"),
+            ("Weights", record([number(weights, "Passing"), number(weights, "Warning")])),
+        ]
+        .into_iter()
+        .chain(ports(service)),
+    )
+}
+
+/// Only an instance with named ports has this field, so that the others are printed as by consul-template.
+fn ports(service: &Json) -> Option<(&'static str, Value)> {
+    let port = |it: &Json| {
+        let is_default = Value::Bool(it["Default"] == true);
+        record([("Name", word(&it["Name"])), number(it, "Port"), ("Default", is_default)])
+    };
+    Some(("Ports", list(service["Ports"].as_array()?.iter().map(port))))
 }
 
 fn check(row: &Json) -> Value {

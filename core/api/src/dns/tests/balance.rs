@@ -5,11 +5,13 @@ use std::net::Ipv4Addr;
 use serde_json::{Value, json};
 use tribune_base::id::Uuid;
 use tribune_state::catalog::{Locality, Mesh};
+use tribune_state::mass_failure::{self, Settings};
 use tribune_state::mesh;
 use tribune_state::prepared_query::{self, PreparedQuery, ServiceQuery};
 
 use super::*;
 use crate::v1::config;
+use crate::v1::query::Rows;
 
 const WEB: &str = "web.service.consul";
 
@@ -135,4 +137,72 @@ fn a_service_that_fails_open_has_records_also_for_an_agent_that_wants_only_passi
     assert_eq!(count(&store), 3);
     apply(&mut store, checked(instance(0, 1), "web", Status::Passing));
     assert_eq!(count(&store), 1);
+}
+
+#[test]
+fn a_mass_failure_spreads_only_the_calls_of_the_zone_that_it_hits() {
+    let (mut store, minute) = (Store::default(), tribune_base::time::Duration::from_secs(60));
+    let settings =
+        Settings { keeps: true, percent: 50, instances_min: 3, window: minute, duration: minute };
+    apply(&mut store, Command::MassFailure(mass_failure::Command::Configure(Some(settings))));
+    apply(&mut store, prefer_zone());
+    for (zone, number) in [(0, 1), (0, 2), (0, 3), (1, 1), (1, 2)] {
+        apply(&mut store, checked(instance(zone, number), "web", Status::Passing));
+    }
+    for number in 1..=3 {
+        apply(&mut store, checked(instance(0, number), "web", Status::Critical));
+    }
+    assert_eq!([0, 1].map(|zone| addresses(&store, &in_zone(zone), WEB, 9, 0).len()), [5, 2]);
+}
+
+#[test]
+fn the_names_above_a_port_or_a_tag_exist() {
+    let state = snapshot(vec![instance(0, 1)]);
+    let rcode = |name, kind| ask(&state, &Config::new("dc1"), name, kind, 0).rcode;
+    for name in [
+        "port.web.service.consul",
+        "_v2.service.consul",
+        "service.admin.port.consul",
+        "port.consul",
+    ] {
+        assert_eq!(rcode(name, A), Rcode::NoError, "{name}");
+    }
+    assert_eq!(rcode("port.other.service.consul", A), Rcode::NxDomain);
+    // Only SRV records have a port.
+    let named = "web.service.admin.port.consul";
+    assert_eq!([A, Srv].map(|it| rcode(named, it)), [Rcode::NoError, Rcode::NxDomain]);
+}
+
+#[test]
+fn the_instances_that_a_failover_has_found_keep_their_weights() {
+    let mut store = Store::default();
+    for (number, weight, status) in
+        [(1, 9, Status::Critical), (2, 1, Status::Passing), (3, 5, Status::Warning)]
+    {
+        apply(&mut store, checked(weighted(instance(0, number), weight, 0), "web", status));
+    }
+    let rows = store.view().all();
+    let owned = rows.health_service("web").1.into_iter().map(|it| tribune_state::OwnedInstance {
+        node: it.node.clone(),
+        service: it.service.clone(),
+        checks: it.checks.into_iter().cloned().collect(),
+    });
+    let found = Rows { datacenter: "dc2".into(), instances: owned.collect(), ..Rows::default() };
+    let first = |kind, seed| {
+        let (name, query_source) = ("q.query.consul", &QuerySource::default());
+        let question = Question { name, kind, answers_max: 3, query_source, found: Some(&found) };
+        let config = Config::new("dc1");
+        answer(&question, rows, &Coordinates::default(), &config, 0, &mut Rng::new(seed))
+            .answers
+            .remove(0)
+            .data
+    };
+    let count = |number| {
+        (0..1_000).filter(|it| first(A, *it) == RecordData::A([10, 0, 0, number].into())).count()
+    };
+    assert!((860..940).contains(&count(1)) && count(3) == 0);
+    let weight = |seed| {
+        if let RecordData::Srv { weight, .. } = first(Srv, seed) { weight } else { panic!() }
+    };
+    assert_eq!((0..50).map(weight).collect::<BTreeSet<_>>(), [0, 1, 9].into());
 }

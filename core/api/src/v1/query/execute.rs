@@ -3,15 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
 use tribune_state::mesh::Route;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
-use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
+use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
 
 use super::{render, template};
 use crate::ask::distinct;
-use crate::balance;
+use crate::balance::{self, Order, Placement, ServiceLookup, Usage};
 use crate::evaluate::{AGENT, Answer, QueryContext};
 use crate::limits::{Exceeded, Limit};
 use crate::plan::Consistency;
@@ -99,7 +98,8 @@ impl Execution {
     pub(super) fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let resolved = Resolved::of(self, cx.snapshot)?;
         let query = resolved.query();
-        let instances = &self.instances(query, cx.snapshot, cx.coordinates);
+        let found = self.instances(query, cx.snapshot, cx.coordinates, Order::ByZone);
+        let instances = &Vec::from_iter(found.into_iter().map(|it| it.0));
         let datacenter = &cx.context.datacenter;
         let answer =
             Executed { query, instances, datacenter, failovers: 0 }.answer(self, cx.answer_max)?;
@@ -113,16 +113,15 @@ impl Execution {
         query: &PreparedQuery,
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
-    ) -> Vec<HealthInstance<'a>> {
-        let mut found = self.selected(query, snapshot);
+        order: Order,
+    ) -> Vec<(HealthInstance<'a>, Placement)> {
+        let mut found = balance::shuffle(self.selected(query, snapshot), order, self.seed);
         let (rules, snapshot) = (&query.service, snapshot.for_query(query));
-        Rng::new(self.seed).shuffle(&mut found);
         if let Some(near) = self.near(rules, snapshot) {
-            coordinates.sort(&mut found, near, snapshot, |it| &it.node.name);
+            coordinates.sort(&mut found, near, snapshot, |it| &it.0.node.name);
             // Instances on the named node come first, also if other nodes have the same coordinate.
-            let first = found.iter().take(NEAR_DEPTH_MAX);
-            let same = |it: &HealthInstance<'_>| it.node.name.eq_ignore_ascii_case(near);
-            if let Some(at) = first.into_iter().position(same) {
+            let mut first = found.iter().take(NEAR_DEPTH_MAX);
+            if let Some(at) = first.position(|it| it.0.node.name.eq_ignore_ascii_case(near)) {
                 found.swap(0, at);
             }
         }
@@ -132,26 +131,36 @@ impl Execution {
         found
     }
 
-    /// Like [`instances`](Self::instances), for a caller that needs only the first few. With `is_weighted`, a random
-    /// order follows their weights.
+    /// Like [`instances`](Self::instances), for a caller that needs only the first few.
     pub(crate) fn draw<'a>(
         &self,
         query: &'a PreparedQuery,
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
-        is_weighted: bool,
-    ) -> Box<dyn Iterator<Item = HealthInstance<'a>> + 'a> {
+        order: Order,
+    ) -> Box<dyn Iterator<Item = (Instance<'a>, Placement)> + 'a> {
         let (rules, rows) = (&query.service, snapshot.for_query(query));
-        if rules.connect || self.connect || self.limit != 0 || self.near(rules, rows).is_some() {
-            return Box::new(self.instances(query, snapshot, coordinates).into_iter());
+        let (service, ignored) = (&rules.service, ignored_checks(rules));
+        // What the state knows about a whole service or a class counts all checks.
+        let needs_all_checks = !ignored.is_empty()
+            && (rows.is_failing_open(service) || !order.is_uniform(rows, service));
+        let is_ordered = self.limit != 0 || self.near(rules, rows).is_some();
+        if rules.connect || self.connect || is_ordered || needs_all_checks {
+            let all = self.instances(query, snapshot, coordinates, order).into_iter();
+            return Box::new(all.map(|(it, placement)| (instance_of(&it), placement)));
         }
-        let drawn: Box<dyn Iterator<Item = _>> =
-            if is_weighted && !rows.has_equal_weights(&rules.service) {
-                Box::new(balance::by_weight(rows, &rules.service, self.seed))
+        let wants = wants(rules);
+        let lookup = ServiceLookup::new(rows, (service, Route::Direct), rules.only_passing, |it| {
+            wants(it.node, it.service)
+        });
+        let drawn = lookup.draw(service, None, order, self.seed, move |(it, status)| {
+            if ignored.is_empty() {
+                Some(status)
             } else {
-                Box::new(rows.draw_statuses(&rules.service, self.seed))
-            };
-        Box::new(drawn.filter_map(move |it| rows.health_of(it.0)).filter(selects(rules, rows)))
+                Some(status_of(&rows.health_of(it)?, &ignored))
+            }
+        });
+        Box::new(drawn.filter(move |it| accepts(rules, it.1) && wants(it.0.node, it.0.service)))
     }
 
     /// All instances that a query selects in this datacenter, sorted by node and id.
@@ -159,11 +168,18 @@ impl Execution {
         &self,
         query: &PreparedQuery,
         snapshot: Reader<'a>,
-    ) -> Vec<HealthInstance<'a>> {
+    ) -> Vec<(HealthInstance<'a>, Placement)> {
         let route =
             if query.service.connect || self.connect { Route::Connect } else { Route::Direct };
         let (rules, rows) = (&query.service, snapshot.for_query(query));
-        rows.routed(&rules.service, route).into_iter().filter(selects(rules, rows)).collect()
+        let (mut all, wants, ignored) =
+            (rows.routed(&rules.service, route), wants(rules), ignored_checks(rules));
+        all.retain(|it| wants(it.node, it.service));
+        let statuses: Vec<_> =
+            all.iter().map(|it| (instance_of(it), status_of(it, &ignored))).collect();
+        let lookup = ServiceLookup::among(rows, rules.only_passing, statuses.iter().copied());
+        let placed = all.into_iter().zip(statuses.into_iter().map(|it| lookup.judge(it)));
+        placed.filter(|it| accepts(rules, it.1)).collect()
     }
 
     /// Whether a query selects an instance. That is fast if one passes all checks, because Raft's thread asks.
@@ -191,18 +207,22 @@ impl Execution {
     }
 }
 
-/// Tests whether a query selects an instance.
-fn selects(rules: &ServiceQuery, snapshot: Reader<'_>) -> impl Fn(&HealthInstance<'_>) -> bool {
-    // Healthy instances of another datacenter are better than those that are kept although they have failed.
-    let fails_over = fails_over(rules);
-    // Sets keep the work for an instance independent of the length of the rules.
-    let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
-    let wants = wants(rules);
-    move |it| {
-        (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
-            || !fails_over && snapshot.is_kept(it))
-            && wants(it.node, it.service)
-    }
+/// A query with failover takes kept instances only when no other datacenter has healthy ones.
+fn accepts(rules: &ServiceQuery, placement: Placement) -> bool {
+    placement.usage == Usage::Healthy || placement.is_usable() && !fails_over(rules)
+}
+
+/// A set keeps the work for an instance independent of the length of the rules.
+pub(super) fn ignored_checks(rules: &ServiceQuery) -> BTreeSet<&String> {
+    rules.ignore_check_ids.iter().flatten().collect()
+}
+
+pub(super) fn status_of(instance: &HealthInstance<'_>, ignored: &BTreeSet<&String>) -> Status {
+    aggregate(instance.checks.iter().copied().filter(|it| !ignored.contains(&it.id)))
+}
+
+const fn instance_of<'a>(it: &HealthInstance<'a>) -> Instance<'a> {
+    Instance { node: it.node, service: it.service }
 }
 
 pub(super) fn fails_over(rules: &ServiceQuery) -> bool {
@@ -222,14 +242,6 @@ fn wants(rules: &ServiceQuery) -> impl Fn(&Node, &Service) -> bool {
             && wants_service(rules, service)
             && has_tags(service, &wanted)
             && (unwanted.is_empty() || !service.tags.iter().any(is_unwanted))
-    }
-}
-
-const fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {
-    match check.status {
-        Status::Passing => true,
-        Status::Warning => !rules.only_passing,
-        Status::Critical | Status::Maintenance => false,
     }
 }
 

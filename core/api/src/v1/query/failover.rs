@@ -8,7 +8,8 @@
 //!
 //! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
 //! instances. Headers name both, because a server that has restarted does not know a datacenter that is down.
-//! If none has instances, the client gets the failed ones that its own datacenter [keeps](Reader::is_kept).
+//! If none has healthy instances, the client gets the failed ones that its own datacenter keeps, or else those of the
+//! first other one that keeps some. A datacenter returns these only for rules without failover, so it is asked again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,12 +19,15 @@ use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 
 use super::execute::{Executed, Execution, Resolved, fails_over};
 use super::rows::{RemoteQuery, Rows};
+use crate::balance::Order;
 use crate::limits::{Limit, Limits};
 use crate::memory::Purpose;
 use crate::plan::Context;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
-use crate::wire::http::{FOUND_IN, KNOWN, ReadMeta, Response, UNREACHABLE};
+use crate::wire::http::{
+    FOUND_IN, KNOWN, MASS_FAILURE, ReadMeta, Response, UNREACHABLE, keeps_failed,
+};
 
 /// The execution of a prepared query in other datacenters, one after the other.
 #[derive(Clone, Debug)]
@@ -42,6 +46,10 @@ pub struct Failover {
     found: Vec<OwnedInstance>,
     /// The failed instances that this datacenter keeps.
     kept: Option<Box<Kept>>,
+    /// The datacenters that have said that they keep failed instances, and have not been asked for these.
+    keeping: VecDeque<Arc<str>>,
+    /// Whether the search has gone on to these.
+    wants_kept: bool,
     /// The datacenters that have failed, or are unknown.
     unreachable: Vec<Arc<str>>,
     /// All other datacenters that are known.
@@ -99,6 +107,8 @@ impl Failover {
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
             found: Vec::new(),
+            keeping: VecDeque::new(),
+            wants_kept: false,
             unreachable: unknown.take(64).map(|it| it.as_str().into()).collect(),
             others,
             limit: Limits::default().answer,
@@ -117,10 +127,17 @@ impl Failover {
 
     /// The next datacenter and the request for it; `None` if no datacenter is left.
     pub fn ask_next(&mut self) -> Option<(Arc<str>, RemoteQuery)> {
-        self.current = self.remaining.pop_front()?;
-        self.failovers += 1;
+        if let Some(next) = self.remaining.pop_front() {
+            (self.current, self.failovers) = (next, self.failovers + 1);
+        } else {
+            self.current = self.keeping.pop_front().filter(|_| self.kept.is_none())?;
+            self.wants_kept = true;
+        }
         // The other datacenter has neither this prepared query nor the coordinates of nodes here.
-        let rules = ServiceQuery { near: String::new(), ..self.query.service.clone() };
+        let mut rules = ServiceQuery { near: String::new(), ..self.query.service.clone() };
+        if self.wants_kept {
+            rules.failover = Default::default();
+        }
         let Execution { limit, connect, consistency, .. } = self.execution;
         let query = RemoteQuery {
             rules,
@@ -144,6 +161,10 @@ impl Failover {
         };
         self.datacenter = Arc::clone(&self.current);
         self.found = rows.instances;
+        let mut headers = answer.iter().flat_map(|it| &it.headers);
+        if !self.wants_kept && headers.any(|it| it.0 == MASS_FAILURE && keeps_failed(&it.1)) {
+            self.keeping.push_back(Arc::clone(&self.current));
+        }
         !self.found.is_empty()
     }
 
@@ -199,7 +220,8 @@ fn kept_instances(
         service: service.clone(),
         checks: checks.into_iter().cloned().collect(),
     };
-    execution.instances(&local, snapshot, coordinates).into_iter().map(owned).collect()
+    let instances = execution.instances(&local, snapshot, coordinates, Order::ByZone);
+    instances.into_iter().map(|it| owned(it.0)).collect()
 }
 
 /// The datacenters that `rules` allow, in their order. `others` are the known ones, nearest first.
@@ -340,6 +362,21 @@ mod tests {
         let body = body(&failover);
         assert!(body.starts_with(r#"{"Service":"web","Nodes":[{"Node":{"ID":"","Node":"n1""#));
         assert!(body.contains(r#""Datacenter":"far","Failovers":2,"Index":0"#), "{body}");
+    }
+
+    #[test]
+    fn a_datacenter_that_keeps_failed_instances_is_asked_for_them_after_all_others() {
+        let mut failover = begin(&store(3, &[])).unwrap();
+        let none = tribune_base::cbor::encode(&("dc", "web", "", [0_u8; 0]));
+        let mut asked = Vec::new();
+        while let Some((datacenter, query)) = failover.ask_next() {
+            let header = if &*datacenter == "far" { "fail-open" } else { "report" };
+            let response = Response { body: none.clone(), ..Response::empty(200) };
+            assert!(!failover.answered(Some(&response.with_header(MASS_FAILURE, header.into()))));
+            asked.push(format!("{datacenter} {}", fails_over(&query.rules)));
+        }
+        assert_eq!(asked, ["near true", "far true", "farther true", "far false"]);
+        assert!(body(&failover).contains(r#""Failovers":3"#));
     }
 
     #[test]

@@ -6,9 +6,10 @@ use tribune_acl::Visibility;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::secret::Secret;
 use tribune_state::limits::{Exceeded, Limit, measure};
-use tribune_state::{OwnedInstance, ServiceQuery};
+use tribune_state::{Instance, OwnedInstance, ServiceQuery, Status};
 
-use super::execute::{Executed, Execution};
+use super::execute::{Executed, Execution, ignored_checks, status_of};
+use crate::balance::{self, Condition, InstanceState, Order, Placement, Rules};
 use crate::plan::{Consistency, Read};
 
 /// The instances that a prepared query has found.
@@ -84,6 +85,35 @@ impl Rows {
     /// The bytes are not such an answer.
     pub fn decode(body: &[u8]) -> Result<Self, Malformed> {
         cbor::decode(body)
+    }
+
+    /// The instances with their shares, in the order for an answer. They are selected already, so the failed ones among
+    /// them are kept. Only the own datacenter sorts by distance.
+    pub(crate) fn placed(
+        &self,
+        rules: &ServiceQuery,
+        own_datacenter: &str,
+        order: Order,
+        seed: u64,
+    ) -> Vec<(Instance<'_>, Placement)> {
+        let (ignored, mut states) = (ignored_checks(rules), Vec::new());
+        for it in self.instances.iter().map(OwnedInstance::borrow) {
+            let condition = match status_of(&it, &ignored) {
+                Status::Passing => Condition::Passing,
+                Status::Warning => Condition::Warning,
+                Status::Critical | Status::Maintenance => Condition::Critical,
+            };
+            let (weights, is_in_mass_failure) =
+                (it.service.weights, condition == Condition::Critical);
+            let state = InstanceState { condition, weights, is_in_mass_failure, fails_open: true };
+            states.push((Instance { node: it.node, service: it.service }, state));
+        }
+        let selection = Rules::new(rules.only_passing, states.iter().map(|it| it.1));
+        let placed = states.into_iter().map(|it| (it.0, selection.judge(it.1))).collect();
+        if !rules.near.is_empty() && self.datacenter == own_datacenter {
+            return placed;
+        }
+        balance::shuffle(placed, order, seed)
     }
 }
 

@@ -3,11 +3,13 @@
 use tribune_tests::agent::{binary, root};
 use tribune_tests::child::clean_command;
 
-/// Runs a script below `tests` in a network that has only loopback. `packages` is a folder in `target`.
+/// Runs a script below `tests`, which arguments may follow, in a network that has only loopback. `packages` is a folder in `target`.
 fn run(script: &str, packages: &str) {
+    let mut words = script.split(' ');
     let output = clean_command("unshare")
         .args(["--net", "--mount", "python3", "-Bu"])
-        .arg(root().join("tests").join(script))
+        .arg(root().join("tests").join(words.next().unwrap()))
+        .args(words)
         .env("TRIBUNE_BINARY", binary())
         .env("PYTHONPATH", root().join("target").join(packages))
         .output()
@@ -38,6 +40,18 @@ fn the_sync_follows_kubernetes_through_failures() {
 #[ignore = "needs root, and grpcio in target/grpcio: use .ci/run processes"]
 fn grpc_follows_services_through_a_client_agent() {
     run("xds/grpcio.py", "grpcio");
+}
+
+#[test]
+#[ignore = "needs root, HAProxy, dnsmasq, and grpcio in target/grpcio: use .ci/run processes"]
+fn clients_in_three_zones_outlast_crashes_that_no_check_has_noticed() {
+    run("xds/crashes.py", "grpcio");
+}
+
+#[test]
+#[ignore = "needs Envoy: use tests/check-release envoy"]
+fn envoy_follows_zones_and_splits_through_a_crash() {
+    run("xds/crashes.py envoy", "grpcio");
 }
 
 #[test]

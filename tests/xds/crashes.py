@@ -10,6 +10,7 @@ import http.client
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import time
@@ -47,6 +48,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def log_message(*_): pass
 http.server.HTTPServer(("0.0.0.0", int(sys.argv[1])), Handler).serve_forever()"""
 ENVOY_TYPES = "type.googleapis.com/envoy.extensions.filters"
+PREVIOUS = "envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig"
+# The retry policy in the book.
+RETRIES = {
+    "retry_on": "connect-failure",
+    "num_retries": 2,
+    "retry_priority": {
+        "name": "envoy.retry_priorities.previous_priorities",
+        "typed_config": {"@type": f"type.googleapis.com/{PREVIOUS}", "update_frequency": 1},
+    },
+}
 
 
 def register(
@@ -114,7 +125,7 @@ def dial(name: str) -> Call:
 
     def call() -> int:
         try:
-            return int(method(b"", timeout=10))
+            return int(method(b"", timeout=5))
         except grpc.RpcError:
             return 0
 
@@ -187,6 +198,15 @@ def grpc_keeps_the_share_of_each_split() -> None:
     a_crash_gives_the_canary_no_calls("gRPC", call, lambda: servers[9001].stop(0).wait())
     servers[9004].stop(0).wait()
     expect("without the canary", call, {9002: 50, 9003: 50})
+    # A canary that accepts connections and never answers holds up no call.
+    with socket.create_server(("0.0.0.0", 9005)):
+        register("shop", 9005, "a", Meta={"version": "2"})
+        canary("shop", 50)
+        end = time.time() + 3
+        while time.time() < end:
+            assert call() in (9002, 9003)
+    status = tribune("xds", "status", "-http-addr=127.0.0.1:8500")
+    assert "shop#split=" in status and "waiting" not in status, status
     tribune("config", "delete", "-kind=service-splitter", "-name=shop")
     assert 0 not in percents(call, 1000)
 
@@ -251,7 +271,9 @@ def haproxy_takes_none_of_a_hundred_instances_down() -> None:
         register("many", port, "a")
     eventually("DNS has all", lambda: len(dig("+tcp", "many.service.consul", "SRV")) == 100)
     haproxy("many", 10003, "_many._tcp.service.consul")
-    eventually("HAProxy has all", lambda: len(set(re.findall(r"ip-[-\d]+", read("many.log")))) == 100)
+    eventually(
+        "HAProxy has all", lambda: len(set(re.findall(r"ip-[-\d]+", read("many.log")))) == 100
+    )
     before = len(read("many.log"))
     # HAProxy drops a record that the answers have lacked for a few seconds.
     time.sleep(15)
@@ -284,7 +306,7 @@ def a_query_that_fails_over_fails_open_there() -> None:
 def envoy_leaves_its_zone_and_keeps_the_share_of_each_split(binary: str) -> None:
     servers = {port: serve_http(port) for port in range(9601, 9605)}
     register_canary("site", servers)
-    action = {"cluster": "site", "retry_policy": {"retry_on": "connect-failure", "num_retries": 3}}
+    action = {"cluster": "site", "retry_policy": RETRIES}
     host = {
         "name": "all",
         "domains": ["*"],
@@ -321,6 +343,14 @@ def envoy_leaves_its_zone_and_keeps_the_share_of_each_split(binary: str) -> None
     servers[9601].wait()
     found = percents(call, 1000)
     assert found.keys() == {9602, 9603}, found
+    # Nothing listens at these ports. Their ejections end while the calls go on.
+    for port in range(9610, 9620):
+        register("site", port, "a", Meta={"version": "1"})
+    end = time.time() + 35
+    while time.time() < end:
+        assert call() in (9602, 9603)
+    for port in range(9610, 9620):
+        api("catalog/deregister", {"Node": f"ip-10-0-15-{port}"})
     servers[9601] = serve_http(9601)
     canary("site", 1)
     expect("Envoy with a canary", call, {9601: 33, 9602: 33, 9603: 33, 9604: 1})

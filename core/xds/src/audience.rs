@@ -53,7 +53,7 @@ pub(crate) struct Followed {
     pub(crate) is_current: bool,
     pub(crate) endpoint_count: usize,
     /// The clusters of the splits and their weights, if the listener needs these.
-    clusters: Vec<(String, u32)>,
+    pub(crate) clusters: Vec<(String, u32)>,
     problems: BTreeSet<String>,
     /// `None` while the entries are unknown.
     route: Option<Route>,
@@ -300,7 +300,7 @@ impl Audience {
     fn splits<'a>(&'a self, cx: &Cx, route: &'a Route, is_first: bool) -> Option<Vec<Split<'a>>> {
         let (mut splits, mut is_unknown) = (Vec::new(), false);
         for (share, targets) in &route.splits {
-            let mut tiers = Vec::new();
+            let mut tiers = Vec::<((bool, bool), _)>::new();
             for target in targets {
                 let is_remote = !target.selection.datacenter.is_empty();
                 match self.state_of(target) {
@@ -308,6 +308,10 @@ impl Audience {
                         let tier = Tier::of(target, instances, self.preferred_zone(cx, target));
                         let is_silent = is_remote && error.is_some();
                         tiers.extend(tier.map(|it| ((it.has_only_kept(), is_silent), it)));
+                    }
+                    // The first calls of a new program wait for a target that may have healthy instances.
+                    (None, None) if is_first && tiers.iter().all(|((is_kept, _), _)| *is_kept) => {
+                        return None;
                     }
                     (None, _) if !tiers.is_empty() => {}
                     // A datacenter that is down must not hold up the others.

@@ -8,7 +8,10 @@
 //! | --- | --- | --- |
 //! | of a name with one split | one for each weight and zone | all clients |
 //! | of a name with several | one for each split, without zones | Envoy, and gRPC while each split has equal shares |
-//! | of one of these splits | one for each weight and zone, and the other splits at the end | gRPC, which ignores the weights of endpoints |
+//! | of one of these splits | one for each weight and zone, and one for each other split | gRPC, which ignores the weights of endpoints |
+//!
+//! The cluster of a split ranks its localities by weights of different magnitudes. With priorities, the calls for a split
+//! whose instances hang would wait for ten seconds.
 //!
 //! gRPC rejects a whole update for one duplicate address or locality, or for a gap in the priorities. This module makes none.
 
@@ -44,6 +47,7 @@ pub(crate) struct Locality {
     /// It stays the same while other instances come and go, so that clients keep their connections.
     pub(crate) name: String,
     pub(crate) priority: u32,
+    pub(crate) weight: u32,
     pub(crate) endpoints: Vec<(SocketAddr, u32)>,
 }
 
@@ -91,16 +95,25 @@ pub(crate) fn clusters<'a>(splits: &[Split<'a>]) -> Vec<(&'a str, u32)> {
 
 /// The endpoints of a name, or of its split with this label.
 pub(crate) fn localities(splits: &[Split<'_>], label: Option<&str>) -> Vec<Locality> {
-    let (own, others): (Vec<_>, Vec<_>) =
-        splits.iter().partition(|it| splits.len() == 1 || Some(it.label) == label);
     let mut priorities = Priorities::default();
-    for tier in own.iter().flat_map(|it| &it.tiers) {
-        priorities.add_zones(tier, false);
-        priorities.add_zones(tier, true);
+    if let [only] = splits {
+        for tier in &only.tiers {
+            priorities.add_zones(tier, false);
+            priorities.add_zones(tier, true);
+        }
+        return priorities.localities;
     }
-    for depth in 0..others.iter().map(|it| it.tiers.len()).max().unwrap_or(0) {
-        let tiers = others.iter().filter_map(|it| Some((it.share, it.tiers.get(depth)?)));
+    if let Some(own) = splits.iter().find(|it| Some(it.label) == label) {
+        priorities.add_zones(&own.tiers[0], false);
+        priorities.add_zones(&own.tiers[0], true);
+    }
+    let is_one_split = priorities.count() != 0;
+    for depth in 0..splits.iter().map(|it| it.tiers.len()).max().unwrap_or(0) {
+        let tiers = splits.iter().filter_map(|it| Some((it.share, it.tiers.get(depth)?)));
         priorities.add_splits(&tiers.collect::<Vec<_>>());
+        if depth == 0 && is_one_split {
+            priorities.merge();
+        }
     }
     priorities.localities
 }
@@ -155,15 +168,37 @@ impl Priorities {
             self.taken.insert(address);
             groups.entry(name).or_default().push((address, rounded(weight)));
         }
-        let priority = self.localities.last().map_or(0, |it| it.priority + 1);
-        let locality = |(name, endpoints)| Locality { name, priority, endpoints };
-        self.localities.extend(groups.into_iter().map(locality));
+        let priority = self.count();
+        for (name, endpoints) in groups {
+            let weight = endpoints.iter().fold(0_u32, |sum, it| sum.saturating_add(it.1));
+            self.localities.push(Locality { name, priority, weight, endpoints });
+        }
+    }
+
+    fn count(&self) -> u32 {
+        self.localities.last().map_or(0, |it| it.priority + 1)
+    }
+
+    /// Makes one priority of up to three, in which each later one has next to no weight beside the one before it.
+    fn merge(&mut self) {
+        let mut sums = [0.0; MAGNITUDES.len()];
+        for locality in &self.localities {
+            sums[locality.priority as usize] += f64::from(locality.weight);
+        }
+        for locality in &mut self.localities {
+            let rank = std::mem::take(&mut locality.priority) as usize;
+            locality.weight = rounded(f64::from(locality.weight) / sums[rank] * MAGNITUDES[rank]);
+        }
     }
 }
 
 fn rounded(weight: f64) -> u32 {
     (weight.round() as u32).max(1)
 }
+
+/// What the weights of a split, of its standbys and of the other splits add up to. Some clients take the sum as a signed
+/// number of 32 bits.
+const MAGNITUDES: [f64; 3] = [2e9, 4e3, 2.0];
 
 /// What the weights of all splits add up to. A split of 0.01 % can still have 1,000 instances.
 const SPLIT_TOTAL: f64 = 1e7;

@@ -109,14 +109,15 @@ impl Bootstrap<'_> {
             service["initial_metadata"] = json!([{ "key": "x-consul-token", "value": token }]);
         }
         let source = json!({ "eds_config": { "ads": {}, "resource_api_version": "V3" } });
-        // With the weights of endpoints alone, Envoy sends the calls for a split in bursts.
-        let balance = json!({ "locality_weighted_lb_config": {} });
+        // With the weights of endpoints alone, Envoy sends the calls for a split in bursts. By default, it applies
+        // an ejection up to a second late.
+        let balance = json!({ "locality_weighted_lb_config": {}, "update_merge_window": "0s" });
         let limits = json!({ "max_connections": UNLIMITED, "max_pending_requests": UNLIMITED, "max_requests": UNLIMITED });
         // Envoy leaves a priority only by ejecting its endpoints. Errors that a program returns eject none.
         let outliers = json!({
             "split_external_local_origin_errors": true, "consecutive_local_origin_failure": 2,
             "enforcing_consecutive_5xx": 0, "enforcing_success_rate": 0, "enforcing_local_origin_success_rate": 0,
-            "max_ejection_percent": 100, "interval": "1s", "base_ejection_time": "5s", "max_ejection_time": "30s",
+            "max_ejection_percent": 100, "interval": "1s", "base_ejection_time": "30s", "max_ejection_time": "30s",
         });
         let cluster = |name| {
             json!({ "name": name, "type": "EDS", "eds_cluster_config": source, "common_lb_config": balance,

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::name;
 use crate::proto::{self, HEAD_LEN};
 use crate::request::TOKEN_FIELD;
 pub use crate::resource::Kind;
@@ -65,7 +66,8 @@ impl Update {
             }
             Kind::Endpoints => {
                 let it = proto::ClusterLoadAssignment::decode(any.value).expect("endpoints");
-                (it.cluster_name, priorities(it.endpoints))
+                let is_for_envoy = name::split_in(&it.cluster_name).1.is_none();
+                (it.cluster_name, priorities(it.endpoints, is_for_envoy))
             }
         };
         let resources = message.resources.into_iter().map(resource).collect();
@@ -73,7 +75,7 @@ impl Update {
     }
 }
 
-fn priorities(localities: Vec<proto::LocalityLbEndpoints>) -> Vec<Priority> {
+fn priorities(localities: Vec<proto::LocalityLbEndpoints>, is_for_envoy: bool) -> Vec<Priority> {
     let (mut priorities, mut zones, mut all) =
         (Vec::<Priority>::new(), BTreeSet::new(), BTreeSet::new());
     for it in localities {
@@ -83,9 +85,8 @@ fn priorities(localities: Vec<proto::LocalityLbEndpoints>) -> Vec<Priority> {
         }
         let priority = priorities.get_mut(it.priority as usize).expect("no gap in the priorities");
         let weights = it.lb_endpoints.iter().map(|it| it.load_balancing_weight);
-        assert_eq!(
-            weights.sum::<u32>(),
-            it.load_balancing_weight,
+        assert!(
+            !is_for_envoy || weights.sum::<u32>() == it.load_balancing_weight,
             "gRPC and Envoy get different weights"
         );
         for proto::LbEndpoint { endpoint, load_balancing_weight: weight, .. } in it.lb_endpoints {

@@ -95,8 +95,7 @@ pub(crate) fn cluster(name: &str) -> Bytes {
 
 /// gRPC obeys only the weights of localities, and Envoy by default only those of endpoints. So both are set.
 pub(crate) fn endpoints(name: &str, localities: Vec<Locality>) -> Bytes {
-    let locality = |Locality { name, priority, endpoints }| {
-        let weight = endpoints.iter().fold(0_u32, |sum, it| sum.saturating_add(it.1));
+    let locality = |Locality { name, priority, weight, endpoints }| {
         let endpoints = endpoints.into_iter().map(|(address, weight)| {
             let socket_address = proto::SocketAddress {
                 address: address.ip().to_string(),

@@ -195,7 +195,10 @@ impl Session {
             let progress = self.subscriptions.each_ref().map(|it| it.names.get(name));
             let followed = audience.get(name);
             let mut problems = followed.map(|it| audience.explain(cx, it)).unwrap_or_default();
-            let mut state = match progress[Kind::Endpoints as usize] {
+            // With a cluster for each split, gRPC does not ask for the endpoints of the name itself.
+            let listener = progress[Kind::Listener as usize]
+                .filter(|_| followed.is_some_and(|it| !it.clusters.is_empty()));
+            let mut state = match progress[Kind::Endpoints as usize].or(listener) {
                 _ if followed.is_some_and(|it| !it.is_current) => State::Waiting,
                 Some(Progress::Accepted) => State::Accepted,
                 Some(Progress::Sent) => State::Sent,

@@ -28,13 +28,15 @@ struct World {
     responses: BTreeMap<String, Response>,
     queries: BTreeMap<QueryId, Query>,
     warnings: Vec<String>,
+    /// The queries for this response wait, also the first one.
+    late: Option<&'static str>,
 }
 
 impl World {
     fn new() -> Self {
         let (machine, context) = (Discovery::new(Config::new("dc1")), Context::new("dc1", "n1"));
         let (responses, queries, warnings) = Default::default();
-        Self { machine, context, now: Instant::START, responses, queries, warnings }
+        Self { machine, context, now: Instant::START, responses, queries, warnings, late: None }
     }
 
     /// Instances in the form `PORT[*WEIGHT][:STATUS][@ZONE]`.
@@ -75,6 +77,9 @@ impl World {
     fn settle(&mut self) {
         while let Some(output) = self.machine.poll_output() {
             match output {
+                Output::Ask(it) if self.late == Some(&key_of(&it)) => {
+                    _ = self.queries.insert(it.id, *it)
+                }
                 Output::Ask(it) if it.pause.is_zero() && !it.parameters.contains("index=") => {
                     self.answer(*it);
                 }
@@ -506,6 +511,26 @@ fn a_healthy_failover_target_comes_before_the_instances_of_a_service_that_fails_
     world.respond("web", response);
     let resolver = json!([{ "Name": "web", "Failover": { "*": { "Service": "spare" } } }]);
     world.set_entries(&resolver, &json!([]));
+    world.expect("2=100 | 1=100");
+}
+
+#[test]
+fn the_first_update_waits_for_a_failover_target_rather_than_send_only_failed_instances() {
+    let mut world = World::new();
+    world.set("spare", "2");
+    world.set("web&passing", "1:critical");
+    world.set("web", "1:critical");
+    let response = world.responses["web"].clone().with_header("X-Mass-Failure", "fail-open".into());
+    world.respond("web", response);
+    world.set_entries(
+        &json!([{ "Name": "web", "Failover": { "*": { "Service": "spare" } } }]),
+        &json!([]),
+    );
+    world.late = Some("spare");
+    world.ask(&["web"], "");
+    assert_eq!(world.next("web"), None);
+    world.late = None;
+    world.set("spare", "2");
     world.expect("2=100 | 1=100");
 }
 

@@ -293,7 +293,7 @@ fn shares(selection: &[(u16, Placement)]) -> Shares {
 fn assert_near(found: &Shares, wanted: &Shares, tolerance: f64) {
     let is_near =
         |(port, share): (&u16, &f64)| (found.get(port).unwrap_or(&0.0) - share).abs() < tolerance;
-    let has_no_other = found.keys().all(|it| wanted.contains_key(it));
+    let has_no_other = found.iter().all(|it| wanted.contains_key(it.0) || *it.1 < 1e-5);
     assert!(has_no_other && wanted.iter().all(is_near), "{found:?} is not {wanted:?}");
 }
 
@@ -330,7 +330,11 @@ proptest! {
             let body = cluster.get(&Request::new(Method::Get, "/v1/health/service/web", &query, "".into())).body;
             let rows: Vec<Value> = serde_json::from_slice(&body).unwrap();
             let listed: BTreeSet<u16> = rows.iter().map(|it| it["Service"]["Port"].to_string().parse().unwrap()).collect();
-            assert!(listed.iter().eq(shares(&cluster.select(None, true, by_zone)).keys()), "{query}: {listed:?}");
+            let selected = cluster.select(None, true, by_zone).into_iter().filter(|it| it.1.is_usable() && !it.1.is_standby());
+            assert_eq!(listed, selected.map(|it| it.0).collect(), "{query}");
+            if cluster.store.view().all().is_failing_open("web") {
+                assert_near(&shares(&cluster.select(None, true, by_zone)), &shares(&cluster.select(None, false, by_zone)), ROUNDING);
+            }
         }
     }
 

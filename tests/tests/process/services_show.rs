@@ -160,6 +160,14 @@ fn a_failing_check_is_shown_beside_zones_tokens_and_fail_open() {
         assert_eq!(client.put("/v1/catalog/register", instance.to_string()).status, 200);
     }
     register(client, "open", 1, ("http", "critical"));
+    register(client, "drained", 1, ("disk", "critical"));
+    register(client, "drained", 1, ("_node_maintenance", "critical"));
+    for output in [show(client, "drained"), client.run(&["services", "list"])] {
+        assert!(
+            output.contains(r#""disk" is critical"#) && output.contains("in maintenance"),
+            "{output}"
+        );
+    }
     for entry in [
         json!({ "Kind": "service-resolver", "Name": "web", "PrioritizeByLocality": { "Mode": "failover" } }),
         json!({ "Kind": "service-defaults", "Name": "open", "FailOpen": true }),

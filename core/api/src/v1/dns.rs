@@ -170,7 +170,10 @@ impl Query {
         let (node, service) = (instance.node, instance.service);
         let status = aggregate(instance.checks.iter().copied());
         let mut row = Row { instance, status, records: Vec::new(), reason: None, check: None };
-        row.check = (status != Status::Passing).then(|| Reason::of_checks(&row, "", cx));
+        // Maintenance hides no failure.
+        let statuses = row.instance.checks.iter().map(|it| aggregate([*it]));
+        let worst = statuses.filter(|it| matches!(it, Status::Warning | Status::Critical)).max();
+        row.check = worst.map(|it| Reason::of_checks(&row, it, "", cx));
         match explanation.of(Instance { node, service }, status) {
             Ok(records) => row.records = records.to_vec(),
             Err(omission) => row.reason = Some(self.reason(omission, &row, cx)),
@@ -204,7 +207,12 @@ impl Query {
                 format!("the service prefers zones, and this one gets no calls of {agent}"),
             ),
             Omission::Unhealthy => {
-                return Reason::of_checks(row, ", and dns_config.only_passing is set", cx);
+                return Reason::of_checks(
+                    row,
+                    row.status,
+                    ", and dns_config.only_passing is set",
+                    cx,
+                );
             }
         };
         Reason { kind, text, since: None }
@@ -220,7 +228,7 @@ struct Row<'a> {
     records: Vec<&'static str>,
     /// Why it has no records.
     reason: Option<Reason>,
-    /// Why it does not pass.
+    /// Its worst check that fails or warns.
     check: Option<Reason>,
 }
 
@@ -233,16 +241,16 @@ struct Reason {
 }
 
 impl Reason {
-    /// Names the check that gives an instance its status. A failed node explains its other checks. `remark` follows a warning.
-    fn of_checks(row: &Row<'_>, remark: &str, cx: &QueryContext<'_>) -> Self {
-        let causes = row.instance.checks.iter().filter(|it| aggregate([**it]) == row.status);
+    /// Names the check that gives an instance this status. A failed node explains its other checks. `remark` follows a warning.
+    fn of_checks(row: &Row<'_>, status: Status, remark: &str, cx: &QueryContext<'_>) -> Self {
+        let causes = row.instance.checks.iter().filter(|it| aggregate([**it]) == status);
         let check: &Check = causes
             .min_by_key(|it| it.id != SERF_HEALTH)
             .expect("an instance without checks is passing");
         let name = if check.name.is_empty() { &check.id } else { &check.name };
         let detail = ui::reason(check);
         let detail = &detail[..detail.floor_char_boundary(DETAIL_LEN_MAX)];
-        let (kind, mut text) = match row.status {
+        let (kind, mut text) = match status {
             Status::Maintenance if check.id == NODE_MAINTENANCE => {
                 ("maintenance", "its node is in maintenance".to_owned())
             }
@@ -288,7 +296,7 @@ struct Summary<'a> {
     in_dns: usize,
     /// That of the first instance which DNS omits. Another zone is no problem.
     reason: Option<Reason>,
-    /// That of the first critical instance, or else of the first one that does not pass.
+    /// That of the first critical instance, or else of the first one that has any.
     check: Option<Reason>,
 }
 

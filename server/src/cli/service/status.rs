@@ -119,14 +119,12 @@ impl List {
         let remark = shared_remark(services.values().map(|it| it.reason.as_ref()));
         let row = |it: &Summary| {
             let numbers = [it.instances, it.passing, it.in_dns].map(|it| it.to_string());
-            let reason = it.reason.as_ref().filter(|it| remark.is_none() && !it.is_about_health());
-            let problems: Vec<_> = it.check.iter().chain(reason).map(|it| &*it.text).collect();
-            let problem = match (&problems[..], &it.reason) {
-                // Agents before 0.4.0 name a check only as a reason.
-                ([], Some(reason)) if reason.is_about_health() => Some(reason.text.clone()),
-                ([], _) => None,
-                _ => Some(problems.join("; ")),
+            let is_repeated = |reason: &Reason| {
+                remark.is_some() || it.check.is_some() && reason.is_about_checks()
             };
+            let reason = it.reason.as_ref().filter(|it| !is_repeated(it));
+            let problems: Vec<_> = it.check.iter().chain(reason).map(|it| &*it.text).collect();
+            let problem = (!problems.is_empty()).then(|| problems.join("; "));
             [it.name.clone()].into_iter().chain(numbers).chain(problem).collect()
         };
         let titles = ["Service", "Instances", "Passing", "In DNS", "First problem"];
@@ -245,7 +243,7 @@ impl Instance {
             None => "yes".to_owned(),
         };
         if let Some(check) = &self.check
-            && !self.reason.as_ref().is_some_and(Reason::is_about_health)
+            && !self.reason.as_ref().is_some_and(Reason::is_about_checks)
         {
             in_dns = format!("{in_dns}; {}", check.text);
         }
@@ -267,8 +265,8 @@ impl Reason {
         Self { kind: "refused".to_owned(), text, since: None }
     }
 
-    fn is_about_health(&self) -> bool {
-        matches!(&*self.kind, "check" | "maintenance" | "node")
+    fn is_about_checks(&self) -> bool {
+        matches!(&*self.kind, "check" | "node")
     }
 
     /// For how long it has been so, after a comma. Empty if that is unknown.

@@ -31,10 +31,12 @@ impl<'a> ServiceLookup<'a> {
             return Self::among(rows, only_passing, []);
         };
         let wanted = || rows.statuses(service).filter(|it| wants(it.0));
-        // One instance in the best condition settles the rules. Among those that warn, their weights matter too.
-        if (only_passing || best != Condition::Warning)
-            && let Some(first) = wanted().find(|it| rows.condition(it.0, it.1) == best)
-        {
+        // One instance in the best condition settles the rules, unless it warns without a weight.
+        let settles = |&(instance, status): &(Instance<'_>, Status)| {
+            rows.condition(instance, status) == best
+                && (best != Condition::Warning || 0 < instance.service.weights.warning)
+        };
+        if let Some(first) = wanted().find(settles) {
             return Self::among(rows, only_passing, [first]);
         }
         Self::among(rows, only_passing, wanted())

@@ -1,7 +1,7 @@
 //! The rules that decide which instances get calls. They apply to those instances that a lookup asks for.
 //!
 //! 1. An instance is *healthy* if it passes, or if it warns and the lookup accepts that. It has the weight for its status.
-//! 2. Others are *kept*, with the weight of a passing instance:
+//! 2. Others are *kept*. They have the weight of a passing instance, unless they warn and one of them has a weight for that:
 //!    * those of a mass failure, if the servers keep these;
 //!    * those in the best [`Condition`], while their service fails open and no healthy one has a weight.
 //! 3. Maintenance always takes an instance out.
@@ -46,6 +46,8 @@ pub struct Rules {
     only_passing: bool,
     /// The condition of the instances that failing open keeps.
     last_resort: Option<Condition>,
+    /// Whether one of those warns, and has a weight for that.
+    has_warning_weight: bool,
 }
 
 /// Why an instance gets calls, or why it gets none.
@@ -77,8 +79,8 @@ pub struct Placement {
 impl Rules {
     /// `instances` are those that the lookup asks for. They matter only if one fails open.
     pub fn new(only_passing: bool, instances: impl IntoIterator<Item = InstanceState>) -> Self {
-        let strict = Self { only_passing, last_resort: None };
-        let mut best = Condition::Maintenance;
+        let strict = Self { only_passing, last_resort: None, has_warning_weight: false };
+        let (mut best, mut has_warning_weight) = (Condition::Maintenance, false);
         for instance in instances {
             let placement = strict.judge(instance);
             if placement.usage == Usage::Healthy && placement.weight != 0 {
@@ -86,9 +88,11 @@ impl Rules {
             }
             if instance.fails_open {
                 best = best.min(instance.condition);
+                has_warning_weight |=
+                    instance.condition == Condition::Warning && 0 < instance.weights.warning;
             }
         }
-        Self { only_passing, last_resort: Some(best) }
+        Self { only_passing, last_resort: Some(best), has_warning_weight }
     }
 
     /// Applies rules 1 to 3, which need no other instance.
@@ -97,6 +101,9 @@ impl Rules {
         let is_kept = is_in_mass_failure || fails_open && self.last_resort == Some(condition);
         let (usage, weight) = match condition {
             Condition::Maintenance => (Usage::Unhealthy, 0),
+            Condition::Warning if is_kept && self.has_warning_weight => {
+                (Usage::Kept, weights.warning)
+            }
             _ if is_kept => (Usage::Kept, weights.passing.max(1)),
             Condition::Passing => (Usage::Healthy, weights.passing),
             Condition::Warning if !self.only_passing => (Usage::Healthy, weights.warning),

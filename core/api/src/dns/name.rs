@@ -10,7 +10,7 @@
 //!   n1.node[.dc1].consul                a node; its name may have dots
 //!   0a000001.addr[.dc1].consul          an address, in hexadecimal
 //!   db.query[.dc1].consul               a prepared query; its name may have dots
-//!   _db._tcp.query[.dc1].consul         the same in the form of RFC 2782
+//!   _db._tcp.query[.dc1].consul         the same in the form of RFC 2782, unless a query has that name
 //!   1.0.0.10.in-addr.arpa               the reverse name of an address
 //! ```
 
@@ -209,10 +209,7 @@ fn of_kind(kind: Kind, path: &str) -> Option<Lookup<'_>> {
             Lookup::Service { name, tag }
         }
         Kind::Node => Lookup::Node(path),
-        Kind::PreparedQuery => {
-            let protocol = path.rsplit_once('.').filter(|it| it.1.starts_with('_'));
-            Lookup::PreparedQuery(protocol.and_then(|it| it.0.strip_prefix('_')).unwrap_or(path))
-        }
+        Kind::PreparedQuery => Lookup::PreparedQuery(path),
         Kind::Address => Lookup::Address(hexadecimal(path)?),
     })
 }
@@ -294,8 +291,6 @@ mod tests {
             ("n1.node.consul", Some((Lookup::Node("n1"), None))),
             ("n1.rack.node.dc1.consul", Some((Lookup::Node("n1.rack"), Some("dc1")))),
             ("a.b.query.consul", Some((Lookup::PreparedQuery("a.b"), None))),
-            ("_a.b._tcp.query.consul", Some((Lookup::PreparedQuery("a.b"), None))),
-            ("_a.query.consul", Some((Lookup::PreparedQuery("_a"), None))),
             // Nodes and services can have the name of a type; the rightmost label counts.
             ("node.node.consul", Some((Lookup::Node("node"), None))),
             ("query.service.consul", Some((service("query", None), None))),

@@ -120,3 +120,21 @@ fn the_nearest_instances_come_first() {
         (0..50).map(|_| first("near.query.consul", from("10.9.9.9"), 1)).collect();
     assert_eq!(unknown.len(), 5, "{unknown:?}");
 }
+
+#[test]
+fn the_form_of_rfc_2782_finds_a_query_unless_another_one_is_made_for_it() {
+    let mut by_pattern = template(query(10, "", "${match(1)}"));
+    by_pattern.template.regexp = r"^_(.*)\._tcp$".into();
+    let port = |queries, name| {
+        let answer = ask(&with_queries(queries), &Config::new("dc1"), name, Srv, 0);
+        lines("@", &answer).first().map(|it| it.split(' ').nth(6).unwrap().to_owned())
+    };
+    for (queries, name, want) in [
+        (vec![query(7, "a.b", "warn")], "_a.b._tcp.query.consul", "85"),
+        (vec![query(7, "q", "warn"), query(8, "_q._tcp", "same")], "_q._tcp.query.consul", "88"),
+        (vec![template(query(9, "", "${name.full}"))], "_warn._tcp.query.consul", "85"),
+        (vec![by_pattern], "_warn._tcp.query.consul", "85"),
+    ] {
+        assert_eq!(port(queries, name).as_deref(), Some(want), "{name}");
+    }
+}

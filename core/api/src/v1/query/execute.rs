@@ -73,7 +73,7 @@ impl<'a> Resolved<'a> {
 
     /// Finds the query with this id or name, or the template that matches it.
     pub(crate) fn find(snapshot: Reader<'a>, name: &str) -> Result<Self, Error> {
-        let not_found = || Error::not_found("Query not found");
+        let (name, not_found) = (name_in(snapshot, name), || Error::not_found("Query not found"));
         let query = snapshot.resolve_query(name).ok_or_else(not_found)?;
         if !query.is_template() {
             return Ok(Self(Cow::Borrowed(query)));
@@ -205,6 +205,15 @@ impl Execution {
             node => Some(node),
         }
     }
+}
+
+/// The name in `_NAME._PROTOCOL`, the form of RFC 2782. A query or a template that is made for this form gets all of it.
+pub(super) fn name_in<'a>(snapshot: Reader<'_>, text: &'a str) -> &'a str {
+    let protocol = text.rsplit_once('.').filter(|it| it.1.starts_with('_'));
+    let Some(name) = protocol.and_then(|it| it.0.strip_prefix('_')) else { return text };
+    let has_form =
+        |it: &PreparedQuery| it.name.starts_with('_') || it.template.regexp.contains('_');
+    if snapshot.resolve_query(text).is_some_and(has_form) { text } else { name }
 }
 
 /// A query with failover takes kept instances only when no other datacenter has healthy ones.

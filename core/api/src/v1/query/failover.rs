@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 
-use super::execute::{Executed, Execution, Resolved, fails_over};
+use super::execute::{Executed, Execution, Resolved, fails_over, name_in};
 use super::rows::{RemoteQuery, Rows};
 use crate::balance::Order;
 use crate::limits::{Limit, Limits};
@@ -78,7 +78,7 @@ impl Failover {
         let (own, others) = coordinates.datacenters.split_first()?;
         // If another datacenter asks, it is already searching.
         if execution.rules.is_some()
-            || !fails_over(&snapshot.resolve_query(&execution.name)?.service)
+            || !fails_over(&snapshot.resolve_query(name_in(snapshot, &execution.name))?.service)
         {
             return None;
         }

@@ -78,7 +78,7 @@ impl World {
         while let Some(output) = self.machine.poll_output() {
             match output {
                 Output::Ask(it) if self.late == Some(&key_of(&it)) => {
-                    _ = self.queries.insert(it.id, *it)
+                    _ = self.queries.insert(it.id, *it);
                 }
                 Output::Ask(it) if it.pause.is_zero() && !it.parameters.contains("index=") => {
                     self.answer(*it);

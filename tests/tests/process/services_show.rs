@@ -147,7 +147,7 @@ fn the_command_agrees_with_dns_for_random_catalogs_and_tokens() {
 #[ignore = "use .ci/run processes"]
 fn a_failing_check_is_shown_beside_zones_tokens_and_fail_open() {
     let all = Datacenter::start_with(Mode::Secure, |it| {
-        it.add_argument(r#"-hcl=locality { zone = "a" }"#)
+        it.add_argument(r#"-hcl=locality { zone = "a" }"#);
     });
     let client = &all.client;
     for (node, zone, status) in

@@ -48,7 +48,12 @@ fn parse(text: &str) -> Result<Configuration, String> {
             format!("\"{id}\" is not a node id: see the file node-id of that server")
         })?);
         let address = field("address").ok_or("a server without \"address\"")?.to_owned();
-        let non_voter = row.get("non_voter").is_some_and(|it| *it == true);
+        let non_voter = match row.get("non_voter").filter(|it| !it.is_null()) {
+            Some(it) => {
+                it.as_bool().ok_or("\"non_voter\" must be true or false, without quotes")?
+            }
+            None => false,
+        };
         if voters.contains_key(&id.into()) || non_voters.contains_key(&id.into()) {
             return Err(format!("two servers have the id {id}"));
         }
@@ -66,6 +71,7 @@ fn peers_json_is_parsed_and_invalid_files_are_rejected() {
     let id = "01010101-0101-0101-0101-010101010101";
     let good = format!(r#"[{{"id": "{id}", "address": "10.0.0.1:8300", "non_voter": false}}]"#);
     assert_eq!(parse(&good).map(|it| it.voters.len()), Ok(1));
+    assert!(parse(&good.replace("false", r#""true""#)).unwrap_err().contains("without quotes"));
     let twice = good.replace('[', &good.replace(']', ","));
     assert_eq!(parse(&twice), Err(format!("two servers have the id {id}")));
     let cases = [

@@ -25,6 +25,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/history/versions/", versions),
     Get.at("/v1/history/kv/", as_of).with(Properties::DEFAULT.counted_for(traffic::of_key)),
     Get.at("/v1/history/diff/", diff),
+    Get.at("/v1/history/time/", time),
     Put.at("/v1/history/rollback/", rollback),
 ];
 
@@ -38,6 +39,8 @@ pub enum Query {
     AsOf { keys: Keys, at: Moment, raw: bool },
     /// The keys that differ between two moments.
     Diff { keys: Keys, from: Moment, to: Moment },
+    /// When an index was committed.
+    Time { index: Index },
 }
 
 impl Evaluate for Query {
@@ -47,7 +50,10 @@ impl Evaluate for Query {
 
     fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
         let (Self::Versions { keys, .. } | Self::AsOf { keys, .. } | Self::Diff { keys, .. }) =
-            self;
+            self
+        else {
+            return;
+        };
         if keys.is_prefix {
             needs_list(&keys.name, context, needs);
         } else {
@@ -71,7 +77,18 @@ impl Evaluate for Query {
                 let rows = cx.snapshot.kv_compare(keys, *from, *to)?;
                 cx.json(&rows.into_iter().map(Difference).collect::<Vec<_>>()).into()
             }
+            Self::Time { index } => {
+                let time = cx
+                    .snapshot
+                    .time_of(*index)
+                    .filter(|_| *index <= cx.snapshot.snapshot().index());
+                cx.json(&object! { "Time": time.map(|it| format!("{it:#}")) }).into()
+            }
         })
+    }
+
+    fn is_cacheable(&self) -> bool {
+        !matches!(self, Self::Time { .. })
     }
 
     fn is_discovery(&self) -> bool {
@@ -119,6 +136,11 @@ fn diff(ask: &Ask<'_>) -> Result<Plan, Error> {
     let to = if ask.has("to") { moment(ask, "to")? } else { Moment::NOW };
     let from = if ask.has("from") || !ask.has("to") { moment(ask, "from")? } else { Moment::NOW };
     ask.read(Query::Diff { keys: keys(ask)?, from, to })
+}
+
+fn time(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let index = ask.rest_text().parse().map_err(|_| Error::bad("Invalid index"))?;
+    ask.read(Query::Time { index: Index(index) })
 }
 
 fn rollback(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -299,3 +299,25 @@ fn the_debug_log_has_the_client_and_the_request_without_secrets() {
     );
     assert!(!agent.log().contains("-secret"));
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_template_is_a_consumer_only_of_what_it_reads() {
+    let all = Datacenter::start(Mode::Secure);
+    let (client, place) = (&all.client, Workplace::new(all.client.http));
+    for key in ["billing/u", "shop/c", "app/a/x"] {
+        client.put(&format!("/v1/kv/{key}"), "1");
+    }
+    let keys =
+        "{{ key `billing/u` }}{{ key `shop/c` }}{{ range tree `app/a` }}{{ .Value }}{{ end }}";
+    place.write("in", format!("{keys} {{{{ len services }}}} {{{{ service `consul` | len }}}}"));
+    let _template = place.spawn_at(client, "template -template=in:out", &[]);
+    place.expect("out", "111 1 3");
+    let of = |path: &str| consumers(client, &format!("/v1/operator/consumers/{path}"));
+    for path in ["kv/billing/", "kv/app/a/", "service/consul"] {
+        eventually(path, || of(path).iter().any(|it| it.ends_with("HTTP 1")));
+    }
+    for path in ["kv/legacy/", "kv/app/old/", "service/web"] {
+        assert_eq!(of(path), [""; 0], "{path}");
+    }
+}

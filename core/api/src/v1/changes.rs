@@ -520,7 +520,20 @@ fn targets<'a>(rest: &'a str, request: &Request<'a>) -> Vec<Target<'a>> {
     let (table, name) = rest.split_once('/').unwrap_or((rest, ""));
     let (name, mut parameters) =
         (percent_decode_str(name).decode_utf8_lossy(), pairs(request.query));
+    // A client that follows more than it uses names what it uses.
+    let used = pairs(request.query).filter(|it| it.0.starts_with("uses-")).take(SERVICES.max);
+    let (mut targets, mut has_named) = (Vec::new(), false);
+    for (kind, name) in used {
+        has_named = true;
+        targets.extend(match kind {
+            "uses-folder" => Some(Target::new(TargetKind::Folder, decode(name))),
+            "uses-prefix" => Some(Target::new(TargetKind::Prefix, decode(name))),
+            "uses-service" if !name.is_empty() => Some(Target::service(decode(name))),
+            _ => None,
+        });
+    }
     match table {
+        _ if has_named => targets,
         "kv" if parameters.any(|it| it.0 == "exact") => {
             vec![Target::folder_of(TargetKind::Folder, name)]
         }

@@ -23,7 +23,7 @@ use tribune_client::retry::Retry;
 use crate::data::{Answer, Data, Outage, Part};
 use crate::log::Level;
 use crate::source::{Place, Source, What};
-use plan::{Plan, Stream};
+use plan::{Plan, Stream, Uses};
 use read::{Failure, Reader};
 
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ struct Follower {
     options: Options,
     shared: Rc<Shared>,
     part: Part,
-    streams: BTreeMap<Stream, Task>,
+    streams: BTreeMap<(Stream, Uses), Task>,
     /// Blocking queries for the services whose answers [depend on keeping](Answer::depends_on_keeping).
     queries: BTreeMap<What, Task>,
     has_met_leader: bool,
@@ -252,12 +252,20 @@ impl Follower {
         if !self.options.follows {
             return;
         }
-        let streams = self.shared.plan.borrow().streams();
+        let plan = self.shared.plan.borrow();
+        let streams: Vec<_> =
+            plan.streams().into_iter().map(|it| (it.clone(), plan.uses_of(&it))).collect();
         self.streams.retain(|it, _| streams.contains(it));
         for stream in streams {
-            self.streams.entry(stream).or_insert_with_key(|stream| {
+            self.streams.entry(stream).or_insert_with_key(|(stream, uses)| {
                 let (api, shared) = (self.reader.api.clone(), Rc::clone(&self.shared));
-                Task(spawn_local(listen(api, stream.clone(), shared, self.options.backoff)))
+                Task(spawn_local(listen(
+                    api,
+                    stream.clone(),
+                    uses.clone(),
+                    shared,
+                    self.options.backoff,
+                )))
             });
         }
     }
@@ -297,8 +305,8 @@ async fn follow_index(api: ApiClient, service: String, shared: Rc<Shared>) {
 }
 
 /// Passes the events of a stream to the plan. Connects again when the stream ends or falls silent.
-async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Backoff) {
-    let (path, query) = match &stream {
+async fn listen(api: ApiClient, stream: Stream, uses: Uses, shared: Rc<Shared>, backoff: Backoff) {
+    let (path, mut query) = match &stream {
         Stream::Key(key) => (format!("kv/{key}"), vec![("exact", "")]),
         Stream::Prefix(prefix) => (format!("kv/{prefix}"), Vec::new()),
         Stream::Health(names) if let [name] = &names[..] => (format!("health/{name}"), Vec::new()),
@@ -308,6 +316,7 @@ async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Bac
         }
         Stream::Nodes => ("nodes/".to_owned(), Vec::new()),
     };
+    query.extend(uses.iter().map(|it| (it.0, &*it.1)));
     let mut changes = ChangeStream::new(&api, &format!("/v1/changes/{path}"), &query);
     let mut is_connected = false;
     changes.retry = Retry::new(backoff);

@@ -16,6 +16,11 @@ pub(super) enum Stream {
     Nodes,
 }
 
+/// Names and values of parameters.
+pub(super) type Uses = BTreeSet<(&'static str, String)>;
+
+const USES_LEN_MAX: usize = 2_048;
+
 /// The sources of one place that are wanted, and those of them that have to be read.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -96,6 +101,33 @@ impl Plan {
             }
         };
         groups.iter().map(stream).collect()
+    }
+
+    /// The parameters that name what a wider stream is for, so that this client is no consumer of the rest.
+    pub(super) fn uses_of(&self, stream: &Stream) -> Uses {
+        let mut uses = Uses::new();
+        for what in &self.wanted {
+            uses.extend(match (stream, what) {
+                (Stream::Prefix(wide), What::Key(key)) if key.starts_with(wide) => {
+                    Some(("uses-folder", key[..key.rfind('/').map_or(0, |it| it + 1)].to_owned()))
+                }
+                (Stream::Prefix(wide), What::Prefix(prefix)) if prefix.starts_with(wide) => {
+                    Some(("uses-prefix", prefix.clone()))
+                }
+                (_, What::Health { service, .. }) if *stream == ALL_SERVICES => {
+                    Some(("uses-service", service.clone()))
+                }
+                _ => None,
+            });
+        }
+        if uses.is_empty() && *stream == ALL_SERVICES {
+            uses.insert(("uses-service", String::new()));
+        }
+        // Proxies limit the length of a URL.
+        if NAMES_MAX < uses.len() || USES_LEN_MAX < uses.iter().map(|it| it.1.len()).sum() {
+            uses.clear();
+        }
+        uses
     }
 
     /// The stream has begun, or has lost changes.

@@ -52,6 +52,16 @@ pub fn check(key: &str, value: &[u8], previous: Option<&[u8]>) -> Result<(), Str
     Format::of(key, value, previous).check(key, value)
 }
 
+/// Whether a value is TOML only after its program has replaced something like `${SIZE}` or `{{ range }}`.
+#[doc(hidden)]
+pub fn is_toml_with_placeholders(key: &str, value: &[u8]) -> bool {
+    let has_placeholder =
+        |text: String| ["${", "{{", "{%", "<%"].iter().any(|it| text.contains(it));
+    !is_flag(key)
+        && Format::of_name(key) == Some(Format::Toml)
+        && Format::Toml.text(value).is_ok_and(has_placeholder)
+}
+
 /// Checks a value only if its key is a feature flag.
 pub fn check_flag(key: &str, value: &[u8]) -> Result<(), String> {
     if !is_flag(key) {

@@ -7,7 +7,7 @@ use tribune_client::blocking::block_on;
 use tribune_client::kv::{Pair, path};
 
 use crate::cli::client::Client;
-use crate::cli::kv::change::{Change, TURNED_OFF};
+use crate::cli::kv::change::{Change, FlagRules};
 use crate::cli::kv::transaction::Writer;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -37,9 +37,8 @@ pub(crate) struct Import {
     /// Allow several transactions, for a file with more than 128 flags.
     #[arg(long)]
     in_parts: bool,
-    /// Also turn on the flags that were turned off after their last import.
-    #[arg(long)]
-    turn_on: bool,
+    #[command(flatten)]
+    rules: FlagRules,
     #[command(flatten)]
     set: Set,
     /// The file in JSON or YAML, or - for the standard input.
@@ -125,12 +124,12 @@ impl Import {
             let old = stored.remove(&key);
             let is_equal = old.as_ref().is_some_and(|it| it.value == value.as_bytes());
             let change = Change::deploying(key.clone(), old, value.into());
-            if change.undoes_kill_switch() && !self.turn_on {
-                terminal.note(format!("Warning: {key} stays as it is: {TURNED_OFF}"));
+            if let Some(why) = self.rules.protection(&change).filter(|_| !is_equal) {
+                terminal.note(format!("Warning: {key} stays as it is: {why}"));
                 continue;
             }
             imported.push(key);
-            if !is_equal {
+            if !is_equal || change.is_adoption() {
                 changes.push(change);
             }
         }

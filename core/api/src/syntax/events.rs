@@ -46,7 +46,7 @@ pub(super) fn yaml(text: &str) -> Events<'_> {
 
 /// Like the parsers of Python, Java and Go, this accepts less indentation than YAML 1.2 asks for.
 pub(crate) fn unchecked_yaml(text: &str) -> Events<'_> {
-    let options = granit_parser::options! { bom_inside_document_as_content: true };
+    let options = granit_parser::options! { bom_inside_document_as_content: true, block_scalar_eof_without_line_feed: true };
     Box::new(Parser::new_from_str_with_options(text, options).filter_map(|it| match it {
         Ok((event, span)) => Some((Ok(converted(event)?), span.start.line())),
         Err(error) => Some((Err(error.info()), error.marker().line())),

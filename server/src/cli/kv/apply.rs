@@ -128,12 +128,21 @@ impl Apply {
         plan: Plan,
         terminal: &mut Terminal<'_>,
     ) -> Result<(), Failure> {
-        let Plan { mut changes, unchanged, .. } = plan;
+        let Plan { mut changes, mut unchanged, mut adoptions, .. } = plan;
+        let written_at = unchanged.values().copied().max().unwrap_or_default();
+        let mut writer = Writer::new(api, folder, true);
+        if let Err(error) = writer.write(&mut adoptions).await {
+            terminal.note(format!(
+                "Warning: feature flags that equal their files still count as edited: {error}"
+            ));
+        }
+        for Change { key, new, .. } in &adoptions[..writer.written] {
+            unchanged.extend(new.as_ref().map(|it| (key.clone(), it.index)));
+        }
         if changes.is_empty() && self.verification.is_off() {
             return Ok(());
         }
         let all_keys = source.keys.keys().map(|it| format!("{folder}{it}")).collect();
-        let written_at = unchanged.values().copied().max().unwrap_or_default();
         let watch = Watch::begin(&self.verification, api, all_keys, &changes, written_at, terminal);
         let watch = watch.await.map_err(|it| refused(&[it]))?;
 

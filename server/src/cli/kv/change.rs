@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use serde::Deserialize;
 use similar::TextDiff;
 use tribune_api::syntax;
@@ -39,23 +40,57 @@ impl From<Pair> for Row {
     }
 }
 
-/// Why a deployment spares a feature flag that was turned off.
-pub(crate) const TURNED_OFF: &str =
-    "it was turned off. Turn it on in the web interface, or add -turn-on";
+/// Which edits of feature flags a deployment undoes. It spares the others.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct FlagRules {
+    /// Also change the feature flags that were edited after their deployment.
+    #[arg(long)]
+    overwrite: bool,
+    /// Also turn on the feature flags that were turned off after their deployment.
+    #[arg(long)]
+    turn_on: bool,
+}
+
+impl FlagRules {
+    /// Why a deployment must not make this change.
+    pub(crate) fn protection(self, change: &Change) -> Option<&'static str> {
+        let Change { key, old, new } = change;
+        if change.undoes_kill_switch() && !self.turn_on {
+            Some("it was turned off. Turn it on in the web interface, or add -turn-on")
+        } else if !syntax::is_flag(key) || self.overwrite || change.is_adoption() {
+            None
+        } else if new.is_none() {
+            Some("a feature flag is deleted only with -overwrite")
+        } else if old.as_ref().is_some_and(|it| it.is_edited) && !change.undoes_kill_switch() {
+            Some("a feature flag that was edited changes only with -overwrite")
+        } else {
+            None
+        }
+    }
+}
 
 impl Change {
     /// The change with which a deployment gives a key a value. The key keeps its number `Flags`.
     pub(crate) fn deploying(key: String, old: Option<Row>, value: Vec<u8>) -> Self {
         let mut change = Self { key, old, new: None };
-        // A flag that stays off also stays one that was turned off.
-        let is_edited = change.was_turned_off() && syntax::is_flag_off(&change.key, &value);
+        // A flag that stays off also stays one that was turned off, until it equals its file.
+        let is_equal = change.old.as_ref().is_some_and(|it| it.value == value);
+        let is_edited =
+            !is_equal && change.was_turned_off() && syntax::is_flag_off(&change.key, &value);
         let flags = change.old.as_ref().map_or(0, |it| it.flags);
         change.new = Some(Row { value, flags, index: 0, is_edited });
         change
     }
 
+    /// Whether it only marks an edited feature flag as deployed, because that equals its file again.
+    pub(crate) fn is_adoption(&self) -> bool {
+        let rows = self.old.as_ref().zip(self.new.as_ref());
+        syntax::is_flag(&self.key)
+            && rows.is_some_and(|(old, new)| old.is_edited && old.value == new.value)
+    }
+
     /// Whether it turns on or deletes a feature flag that was turned off after its deployment.
-    pub(crate) fn undoes_kill_switch(&self) -> bool {
+    fn undoes_kill_switch(&self) -> bool {
         self.was_turned_off()
             && !self.new.as_ref().is_some_and(|it| syntax::is_flag_off(&self.key, &it.value))
     }

@@ -122,3 +122,47 @@ fn backups_and_the_folders_of_version_control_are_not_published() {
     apply("-expand-lists -exclude=*.md").ends(0, "+++ app/A");
     apply("-expand-lists -exclude=*.md -exclude=.env -prune").ends(0, "No changes");
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn both_commands_spare_an_edited_flag_until_it_equals_its_file_again() {
+    let shop = Shop::start();
+    let flag = |default| json!({ "defaultVariant": default, "state": "ENABLED", "variants": { "a": "a", "b": "b", "c": "c" } });
+    let write = |default| {
+        shop.place.write("f/theme", flag(default).to_string());
+        shop.place.write("flags.json", json!({ "flags": { "theme": flag(default) } }).to_string());
+    };
+    for (command, source) in [("flags import", "flags.json"), ("kv apply -prefix=flags", "f")] {
+        let deploy = |options: &str| shop.run(&format!("{command} {options} {source}"));
+        let edit = |value: String| shop.all.client.put("/v1/kv/flags/theme", value);
+        write("a");
+        deploy("-overwrite").ends(0, "flags/theme");
+        let deployed = shop.get("flags/theme");
+        edit(flag("b").to_string());
+        deploy("").ends(0, "flags/theme stays as it is: a feature flag that was edited");
+        assert_eq!(shop.evaluate("theme"), "b");
+
+        edit(deployed);
+        deploy("").ends(0, "");
+        write("c");
+        deploy("").ends(0, "flags/theme");
+        assert_eq!(shop.evaluate("theme"), "c", "{command}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn keys_that_an_exclusion_spares_are_named_and_toml_may_have_placeholders() {
+    let shop = Shop::start();
+    let apply = || shop.run("kv apply -prefix=app -expand -prune -exclude=.env d");
+    shop.place.write("d/app.yml", "pool: 1\ndebug: true\nmotd: |\n  hello");
+    shop.place.write("d/.env", "TOKEN=1\nHTTP_PROXY\n");
+    shop.place.write("d/job.toml", "size = ${BATCH}\n");
+    apply().ends(0, "Warning: d/job.toml: Not TOML");
+    assert_eq!(shop.get("app/app/motd"), "hello");
+    shop.place.write("d/app.yml", "pool: 1\nmotd: hello\n");
+    let log = apply().ends(0, "No changes, 1 spared");
+    assert!(log.contains("-exclude keeps these from being pruned: app/app/debug"), "{log}");
+    shop.place.write("d/job.toml", "size = \n");
+    apply().ends(1, "Error! d/job.toml: Not TOML");
+}

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tribune_api::{delivery, syntax};
+use tribune_api::{delivery, diagnosis, syntax};
 
 use super::source::{Source, Wanted, residue};
-use crate::cli::kv::change::{Change, Row, TURNED_OFF};
+use crate::cli::kv::change::{Change, FlagRules, Row};
 use crate::cli::kv::directory::{self, Exclusion};
 use crate::cli::kv::{Pair, cleaned};
 
@@ -15,18 +15,14 @@ pub(super) struct Rules {
     /// Write nothing if -prune would delete more keys than this.
     #[arg(long, value_name = "number")]
     max_deletes: Option<usize>,
-    /// Also change the feature flags that were edited after their deployment, and prune flags.
-    #[arg(long)]
-    overwrite: bool,
-    /// Delete the keys of the folder that the directory lacks.
+    #[command(flatten)]
+    flags: FlagRules,
+    /// Delete the keys of the folder that the directory lacks. Feature flags also need -overwrite.
     #[arg(long)]
     pub(super) prune: bool,
     /// Write values also if their syntax is wrong.
     #[arg(long)]
     skip_checks: bool,
-    /// Also turn on the feature flags that were turned off after their deployment.
-    #[arg(long)]
-    turn_on: bool,
 }
 
 #[derive(Default)]
@@ -34,6 +30,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     /// The index of each key that has its value already.
     pub(super) unchanged: BTreeMap<String, u64>,
+    /// The edited feature flags among those. They are written again, to count as deployed.
+    pub(super) adoptions: Vec<Change>,
     /// How many keys differ from the directory, and stay as they are.
     pub(super) spared: usize,
     pub(super) warnings: Vec<String>,
@@ -69,7 +67,9 @@ impl Rules {
         if let Some(row) = old.as_ref().filter(|it| it.value == *value) {
             // The holder of a lock may write its key at any time.
             if !is_locked {
-                plan.unchanged.insert(key, row.index);
+                plan.unchanged.insert(key.clone(), row.index);
+                let change = Change::deploying(key, old, value.clone());
+                plan.adoptions.extend(Some(change).filter(Change::is_adoption));
             }
             return;
         }
@@ -79,7 +79,8 @@ impl Rules {
             syntax::check_flag(&key, value)
         };
         if let Err(why) = checked {
-            let notes = if self.skip_checks { &mut plan.warnings } else { &mut plan.errors };
+            let is_tolerated = self.skip_checks || syntax::is_toml_with_placeholders(&key, value);
+            let notes = if is_tolerated { &mut plan.warnings } else { &mut plan.errors };
             notes.push(format!("{origin}: {why}"));
         }
         let change = Change::deploying(key.clone(), old, value.clone());
@@ -97,6 +98,11 @@ impl Rules {
                 "{origin}: the key {key:?} has a segment that is empty, . or .., so most clients cannot read it"
             ));
         }
+        if key.contains('\u{feff}') {
+            plan.warnings.push(format!(
+                "{origin}: the key {key:?} has a byte order mark, as after joining two files"
+            ));
+        }
         plan.changes.push(change);
     }
 
@@ -107,7 +113,7 @@ impl Rules {
         folder: &str,
         plan: &mut Plan,
     ) {
-        let (mut deleted, mut count) = (Vec::new(), 0);
+        let (mut deleted, mut excluded, mut count) = (Vec::new(), Vec::new(), 0);
         for (name, pair) in stored {
             if delivery::is_reserved(&pair.key) || pair.key.ends_with('/') && pair.value.is_none() {
                 continue;
@@ -119,7 +125,10 @@ impl Rules {
             let change =
                 Change { key: pair.key.clone(), old: Some(pair.clone().into()), new: None };
             let obstacle = match source.exclusion(name) {
-                Some(Exclusion::Requested) => continue,
+                Some(Exclusion::Requested) => {
+                    excluded.push(&pair.key);
+                    continue;
+                }
                 Some(Exclusion::Backup) => Some("`kv apply` skips this name as that of a backup"),
                 // An export has left such keys out. A setting in a file can have any name.
                 None => directory::obstacle(name, stored).filter(|_| !source.is_expanded),
@@ -131,6 +140,13 @@ impl Rules {
                     plan.changes.push(change);
                 }
             }
+        }
+        if !excluded.is_empty() {
+            plan.spared += excluded.len();
+            plan.warnings.push(format!(
+                "-exclude keeps these from being pruned: {}",
+                diagnosis::list(&excluded)
+            ));
         }
         let summary = format!("-prune deletes {} of the {count} keys of the folder", deleted.len());
         match self.max_deletes {
@@ -154,20 +170,7 @@ impl Rules {
 
     /// Why a change must not be made.
     fn protection(&self, change: &Change, is_locked: bool) -> Option<&'static str> {
-        let Change { key, old, new } = change;
-        if is_locked {
-            Some("a session has locked it")
-        } else if change.undoes_kill_switch() && !self.turn_on {
-            Some(TURNED_OFF)
-        } else if !syntax::is_flag(key) || self.overwrite {
-            None
-        } else if new.is_none() {
-            Some("a feature flag is deleted only with -overwrite")
-        } else if old.as_ref().is_some_and(|it| it.is_edited) && !change.undoes_kill_switch() {
-            Some("a feature flag that was edited changes only with -overwrite")
-        } else {
-            None
-        }
+        if is_locked { Some("a session has locked it") } else { self.flags.protection(change) }
     }
 }
 

@@ -1,17 +1,15 @@
 //! Decides how `tribune kv apply` ends, from what the command reads after its write. Times count from that write.
 //!
-//! ```text
-//!  written ──► all instances are well ──► the soak ──► the reports of killed ones would have expired ──► Passed
-//!     ├──► an instance fails with the changes, and the earlier keys did not fail ──► RollBack
-//!     └──► another writer has changed the folder, or any other fault ──► Unverified
-//! ```
+//! Each application or service is judged by itself, by its instances that read the changes.
 //!
-//! 1. `Passed`: the folder equals the directory, and all counted instances were alive together, each after its trial.
-//! 2. `RollBack` follows only a failure of the changed keys or an interruption, and restores no keys that are known to
-//!    fail. The caller makes its write depend on the indexes of all keys.
-//! 3. Nothing that the earlier keys have caused keeps a deployment from beginning, or counts against it.
-//! 4. Each application is judged by itself. If a rollback cannot help one, the others are still watched, and a failure of
-//!    theirs restores the earlier keys for all.
+//! | If | Then |
+//! | --- | --- |
+//! | another writer has changed a key of the directory | `Unverified` |
+//! | a subject fails with the changes, and one of its instances worked before | `RollBack` |
+//! | a subject fails otherwise | `Unverified`, unless another one causes a rollback meanwhile |
+//! | each subject has been well for its [`Soak`] | `Passed` |
+//!
+//! The caller makes a rollback depend on the indexes of all keys of the directory.
 
 mod group;
 #[cfg(test)]
@@ -20,9 +18,10 @@ mod soak;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_api::diagnosis::list;
 use tribune_base::duration;
 
 use crate::report::Failure;
@@ -52,6 +51,16 @@ pub struct Policy {
     pub instances_min: usize,
     /// If this run has no changes: the index at which an earlier run has written the keys.
     pub unchanged_since: Option<u64>,
+}
+
+/// What a deployment need not wait for.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Exemptions {
+    /// A subject may have no instance, as long as one of another subject runs.
+    pub allows_idle: bool,
+    /// This run has no changes, and the keys are older than a verification takes.
+    pub has_old_keys: bool,
 }
 
 /// What the command has read, in the order of the fields.
@@ -95,18 +104,16 @@ pub struct Deployment {
     groups: Vec<Group>,
     /// The index of each key of the directory, after the write.
     indexes: BTreeMap<String, u64>,
-    /// The newest index of the keys that the directory has or that instances read, as of the write.
-    written_at: u64,
-    /// The newest key that instances read, if another writer has changed it since.
-    later_key: Option<NewestKey>,
-    /// The applications that have failed without a rollback, each with the reason. They are no longer watched.
-    unverified: BTreeMap<String, String>,
-    soak: Soak,
+    /// The newest index of the keys that the directory has or that instances read.
+    newest_index: u64,
+    /// Whether the instances need no soak because each reading has found all well on old keys.
+    has_old_keys: bool,
     /// The most instances that have been well at once.
     finished_max: usize,
     /// When that number was reached.
     progressed_at: Duration,
     needs_whole: bool,
+    warnings: Vec<String>,
 }
 
 impl Deployment {
@@ -114,33 +121,70 @@ impl Deployment {
     ///
     /// # Errors
     ///
-    /// The instances of a subject read none of the keys, so nothing is to be written.
+    /// Instances run, and all read none of the keys, so nothing is to be written.
     pub fn new(
         policy: Policy,
         before: Vec<(Subject, Vec<InstanceStatus>)>,
     ) -> Result<Self, String> {
-        let (mut groups, mut written_at) = (Vec::new(), 0);
+        Self::with_exemptions(policy, Exemptions::default(), before)
+    }
+
+    /// The same with exemptions.
+    #[doc(hidden)]
+    pub fn with_exemptions(
+        mut policy: Policy,
+        Exemptions { allows_idle, has_old_keys }: Exemptions,
+        before: Vec<(Subject, Vec<InstanceStatus>)>,
+    ) -> Result<Self, String> {
+        let applications = || before.iter().filter(|it| matches!(it.0, Subject::Application(_)));
+        if applications().flat_map(|it| &it.1).all(|it| it.reads == Reads::Nothing)
+            && let Some((subject, _)) =
+                applications().find(|it| it.1.iter().any(|it| it.session.is_some()))
+        {
+            let name = subject.name();
+            return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
+        }
+        if has_old_keys {
+            // No failure counts as one of a run that was killed.
+            policy.unchanged_since = Some(u64::MAX);
+        }
+        let allows_idle =
+            allows_idle && before.iter().flat_map(|it| &it.1).any(|it| it.session.is_some());
+        let (mut groups, mut idle) = (Vec::new(), Vec::new());
         for (subject, statuses) in before {
-            written_at = statuses.iter().map(|it| it.newest_key.index).fold(written_at, u64::max);
-            groups.push(Group::new(subject, &statuses, &policy)?);
+            let mut own = policy;
+            if allows_idle && statuses.is_empty() {
+                own.instances_min = 0;
+                idle.push(subject.name().to_owned());
+            }
+            groups.push(Group::new(subject, &statuses, own));
+        }
+        let mut warnings: Vec<_> = groups.iter_mut().flat_map(Group::take_warnings).collect();
+        if NAMED_MAX < warnings.len() {
+            let more = warnings.drain(NAMED_MAX..).count();
+            warnings.push(format!("{more} more applications or services have such a warning"));
+        }
+        if !idle.is_empty() {
+            warnings.push(format!("these have no instance, and are not verified: {}", list(&idle)));
+        }
+        if !groups.is_empty() && !groups.iter().any(Group::is_concerned) {
+            warnings.push("no instance reads the keys that change".to_owned());
         }
         Ok(Self {
             policy,
             groups,
             indexes: BTreeMap::new(),
-            written_at,
-            later_key: None,
-            unverified: BTreeMap::new(),
-            soak: Soak::new(policy.timing.soak, policy.report_expiry),
+            newest_index: 0,
+            has_old_keys,
             finished_max: 0,
             progressed_at: Duration::ZERO,
             needs_whole: true,
+            warnings,
         })
     }
 
     /// The changes are written. `indexes` also has the keys of the directory that needed no change.
     pub fn on_written(&mut self, indexes: BTreeMap<String, u64>) {
-        self.written_at = indexes.values().copied().fold(self.written_at, u64::max);
         self.indexes = indexes;
     }
 
@@ -151,29 +195,59 @@ impl Deployment {
 
     /// Returns the verdict, once there is one.
     pub fn observe(&mut self, seen: &Observation, now: Duration) -> Option<Verdict> {
-        let outcome = self.judge(seen, now);
-        self.needs_whole = self.notices_later_write(seen) || outcome.is_some();
+        let faults = self.faults(seen, now);
+        self.has_old_keys &= self.is_soaking();
+        let is_over = |this: &Self| this.has_old_keys || this.watched().all(Group::has_soaked);
+        let newest = seen
+            .groups
+            .iter()
+            .flatten()
+            .map(|it| it.newest_key.index)
+            .fold(self.newest_index, u64::max);
+        let has_later_write = std::mem::replace(&mut self.newest_index, newest) < newest;
+        self.needs_whole = has_later_write || !faults.is_empty() || is_over(self);
+
         let edited = self.edited(seen.folder.as_ref()?);
         if !edited.is_empty() {
             // The instances no longer run the keys of this deployment, so it learns nothing from them.
-            let keys = tribune_api::diagnosis::list(&edited);
-            return Some(Verdict::Unverified(format!("another writer has changed {keys}")));
+            return Some(Verdict::Unverified(format!(
+                "another writer has changed {}",
+                list(&edited)
+            )));
         }
-        Some(match outcome? {
-            Ok(()) if self.unverified.is_empty() => {
-                Verdict::Passed { unhealthy: self.groups.iter().map(Group::unhealthy).sum() }
+        for (number, Fault { mut cause, is_of_changes }) in faults {
+            if 1 < self.groups.len() {
+                cause = format!("{}: {cause}", self.groups[number].name());
             }
-            Ok(()) => {
-                let reasons: Vec<_> = self.unverified.values().map(String::as_str).collect();
-                Verdict::Unverified(format!("{}. The other instances are well", reasons.join("; ")))
-            }
-            Err(fault) => self.verdict_after(&fault),
-        })
+            let group = &mut self.groups[number];
+            group.failure = Some(match group.objection().filter(|_| is_of_changes) {
+                Some(why) => format!("{cause}, but {why}"),
+                None if is_of_changes => return Some(Verdict::RollBack(cause)),
+                None => cause,
+            });
+        }
+        if !is_over(self) {
+            return None;
+        }
+        let failures: Vec<_> = self.groups.iter().filter_map(|it| it.failure.as_deref()).collect();
+        if failures.is_empty() {
+            return Some(Verdict::Passed {
+                unhealthy: self.groups.iter().map(Group::unhealthy).sum(),
+            });
+        }
+        let others = if self.watched().any(Group::is_concerned) {
+            ". The other instances are well"
+        } else {
+            ""
+        };
+        Some(Verdict::Unverified(format!("{}{others}", failures.join("; "))))
     }
 
     /// A reading has failed. That says nothing about the keys, so no rollback follows.
     pub fn on_error(&mut self, error: &Failure, now: Duration) -> Option<Verdict> {
-        self.soak.reset();
+        for group in &mut self.groups {
+            group.soak.reset();
+        }
         self.needs_whole = true;
         match error {
             Failure::Refusal(why) => Some(Verdict::Unverified(why.clone())),
@@ -183,115 +257,75 @@ impl Deployment {
         }
     }
 
-    /// The user has cancelled the command.
+    /// The user has cancelled the command. Nothing has failed, so a correction for any subject stays.
     pub fn on_interrupt(&self) -> Verdict {
-        self.roll_back("the verification was interrupted".to_owned(), None)
+        let cause = "the verification was interrupted".to_owned();
+        match self.groups.iter().filter(|it| it.is_concerned()).find_map(Group::objection) {
+            _ if self.policy.unchanged_since.is_some() => Verdict::Unverified(cause),
+            Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
+            None => Verdict::RollBack(cause),
+        }
     }
 
     /// What the user should know, since the last call.
     pub fn take_warnings(&mut self) -> Vec<String> {
-        self.groups.iter_mut().flat_map(Group::take_warnings).collect()
+        let of_groups = self.groups.iter_mut().flat_map(Group::take_warnings);
+        self.warnings.drain(..).chain(of_groups).collect()
     }
 
     /// How far the instances have come.
     pub fn progress(&self) -> String {
-        let mut parts: Vec<_> = self.watched().map(Group::progress).collect();
+        let mut shown: Vec<_> = self.watched().filter(|it| it.is_concerned()).collect();
+        let mut parts = Vec::new();
+        if NAMED_MAX < shown.len() {
+            let all = shown.len();
+            shown.retain(|it| !it.is_soaking());
+            parts
+                .push(format!("{} of {all} applications and services are well", all - shown.len()));
+        }
+        parts.extend(shown.into_iter().take(NAMED_MAX).map(Group::progress));
         let time = self.policy.timing.soak + self.policy.report_expiry;
-        if self.is_soaking() && !time.is_zero() {
+        if self.is_soaking() && !self.has_old_keys && !self.watched().all(Group::has_soaked) {
             parts.push(format!("watching for {}", duration::format(time)));
         }
         parts.join("; ")
     }
 
     pub(crate) const fn is_soaking(&self) -> bool {
-        self.soak.since().is_some()
+        // A released constant function calls this one, so it can use no iterator.
+        let mut groups = self.groups.as_slice();
+        while let [first, others @ ..] = groups {
+            if first.failure.is_none() && !first.is_soaking() {
+                return false;
+            }
+            groups = others;
+        }
+        true
     }
 
-    fn judge(&mut self, seen: &Observation, now: Duration) -> Option<Result<(), Fault>> {
+    /// Updates the subjects, and returns their faults with their positions.
+    fn faults(&mut self, seen: &Observation, now: Duration) -> Vec<(usize, Fault)> {
         let mut faults = Vec::new();
         for (group, statuses) in self.groups.iter_mut().zip(&seen.groups) {
-            faults.extend(group.update(statuses, self.policy.timing.grace, now));
-        }
-        let is_whole = seen.folder.is_some();
-        faults.retain(|it| {
-            self.is_watched(it.application.as_deref()) && !(is_whole && self.stop_watching(it))
-        });
-        if let Some(fault) = Fault::gravest(faults) {
-            self.soak.reset();
-            return Some(Err(fault));
+            faults.push(group.update(statuses, &seen.leader, now));
         }
         let finished = self.groups.iter().map(Group::finished).sum();
         if self.finished_max < finished {
             (self.finished_max, self.progressed_at) = (finished, now);
         }
-        let obstacle = Fault::gravest(self.watched().filter_map(Group::obstacle));
-        let watched = self.groups.iter().filter(|it| self.is_watched(it.application()));
-        let sessions: BTreeSet<_> = watched.flat_map(Group::sessions).collect();
-        if obstacle.is_some() {
-            self.soak.reset();
-        } else if self.soak.observe(sessions, &seen.leader, now) {
-            return Some(Ok(()));
+        let mut found = Vec::new();
+        for (number, (group, fault)) in self.groups.iter().zip(faults).enumerate() {
+            // A soak that has begun in time may end.
+            let is_late = self.deadline() < group.soak.since().unwrap_or(now);
+            let fault = fault.or_else(|| is_late.then(|| group.lateness()));
+            found.extend(fault.filter(|_| group.failure.is_none()).map(|it| (number, it)));
         }
-        // A soak that has begun in time may end.
-        if self.soak.since().unwrap_or(now) <= self.deadline() {
-            return None;
-        }
-        let fault = obstacle.unwrap_or_else(|| Fault {
-            cause: "instances keep ending".to_owned(),
-            is_of_changes: self.watched().any(Group::has_lost_any),
-            application: None,
-        });
-        Some(Err(Fault { cause: format!("{TIME_UP}: {}", fault.cause), ..fault }))
+        found
     }
 
+    /// The subjects that have not failed.
     fn watched(&self) -> impl Iterator<Item = &Group> {
-        self.groups.iter().filter(|it| self.is_watched(it.application()))
-    }
-
-    fn is_watched(&self, application: Option<&str>) -> bool {
-        application.is_none_or(|it| !self.unverified.contains_key(it))
-    }
-
-    /// Goes on without the application of `fault`, if that causes no rollback and others remain. Returns whether it does.
-    fn stop_watching(&mut self, fault: &Fault) -> bool {
-        if let Some(name) = &fault.application
-            && self.watched().any(|it| it.is_other_than(Some(name)))
-            && let Verdict::Unverified(why) = self.verdict_after(fault)
-        {
-            self.unverified.insert(name.clone(), why);
-            return true;
-        }
-        false
-    }
-
-    fn verdict_after(&self, fault: &Fault) -> Verdict {
-        let application = fault.application.as_deref();
-        let cause = match application {
-            Some(name) if self.groups.iter().any(|it| it.is_other_than(application)) => {
-                format!("{name}: {}", fault.cause)
-            }
-            _ => fault.cause.clone(),
-        };
-        if !fault.is_of_changes {
-            return Verdict::Unverified(cause);
-        }
-        match &self.later_key {
-            Some(NewestKey { key, .. }) => {
-                Verdict::Unverified(format!("{cause}, but another writer has changed {key}"))
-            }
-            None => self.roll_back(cause, application),
-        }
-    }
-
-    /// Instances also read keys outside the directory. After a change of those, a failure may be theirs.
-    fn notices_later_write(&mut self, seen: &Observation) -> bool {
-        let known = self.later_key.as_ref().map_or(self.written_at, |it| it.index);
-        let concerned = seen.groups.iter().flatten().filter(|it| it.reads == Reads::Changes);
-        let later = concerned.map(|it| &it.newest_key).find(|it| known < it.index);
-        if later.is_some() {
-            self.later_key = later.cloned();
-        }
-        later.is_some()
+        self.groups.iter().filter(|it| it.failure.is_none())
     }
 
     fn deadline(&self) -> Duration {
@@ -309,20 +343,9 @@ impl Deployment {
         }
         keys
     }
-
-    fn roll_back(&self, cause: String, application: Option<&str>) -> Verdict {
-        if self.policy.unchanged_since.is_some() {
-            return Verdict::Unverified(cause);
-        }
-        let concerned = || self.groups.iter().filter(|it| !it.is_other_than(application));
-        match concerned().find_map(Group::objection) {
-            Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
-            None if concerned().all(Group::was_well) => Verdict::RollBack(cause),
-            None => Verdict::RollBack(format!(
-                "{cause}. No instance had passed its trial with the earlier keys either"
-            )),
-        }
-    }
 }
+
+/// How many subjects a line of progress names.
+const NAMED_MAX: usize = 3;
 
 const TIME_UP: &str = "the time is up";

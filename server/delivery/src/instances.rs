@@ -221,6 +221,7 @@ impl Reports {
         for instance in self.by_id.values().chain(self.deleted.values()) {
             let Instance { id, report, is_current } = instance;
             let condition = match &report.state {
+                _ if report.has_stopped => Condition::Stopped,
                 _ if !is_current => Condition::Unfinished,
                 State::Failed(why) if listed.contains(id) => Condition::Failed(why.clone()),
                 State::Failed(why) => Condition::Crashed(why.clone()),
@@ -232,7 +233,7 @@ impl Reports {
             let version = self.versions.get(&report.reads);
             statuses.push(InstanceStatus {
                 id: id.clone(),
-                session: self.sessions.get(id).cloned(),
+                session: self.sessions.get(id).filter(|_| !report.has_stopped).cloned(),
                 condition,
                 reads: reads(instance),
                 has_started: report.has_started.map(|it| it && *is_current),

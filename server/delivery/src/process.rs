@@ -15,7 +15,7 @@ use tribune_client::supervisor::signals::{STOPPING, Signals};
 use crate::deliver::{Delivery, Ending, Links};
 use crate::log::Level;
 use crate::program::{self, Order};
-use crate::report::{Reporter, State};
+use crate::report::{Report, Reporter, State};
 use crate::rollout::Rollout;
 use crate::settings::{Mode, Settings};
 use crate::supervise::Supervisor;
@@ -55,7 +55,7 @@ pub fn run(settings: Settings, api: ApiClient, load: Load<'_>) -> u8 {
 async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::Result<u8> {
     let reload = Notify::new();
     let terminated = if settings.mode == Mode::Once { INTERRUPTED } else { 0 };
-    let supervisor = Supervisor::new(settings.signals, terminated);
+    let mut supervisor = Supervisor::new(settings.signals, terminated);
     let mut signals = Signals::new(settings.signals.all())?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::create).transpose();
     let _pid_file = pid_file.map_err(|it| io::Error::other(format!("pid_file: {it}")))?;
@@ -85,7 +85,7 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     });
     let code = tokio::select! {
         biased;
-        code = program::run(supervisor, &mut signals, inbox, &reload, &rollout) => code,
+        code = program::run(&mut supervisor, &mut signals, inbox, &reload, &rollout) => code,
         () = &mut delivering => unreachable!("the supervisor still takes orders"),
         never = if_any(reporter.as_mut().map(|it| it.run(reports, on_stored))) => match never {},
         never = if_any(turns.as_ref().map(Turns::run)) => match never {},
@@ -100,8 +100,9 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
     }
     if let Some(reporter) = reporter {
         let has_failed = matches!(rollout.machine.borrow().rejected(), Some((_, State::Failed(_))));
-        let failure = outbox.borrow().clone().filter(|_| has_failed);
-        reporter.leave(failure).await;
+        let has_stopped = !has_failed && supervisor.was_told_to_stop();
+        let last = outbox.borrow().clone().filter(|_| has_failed || has_stopped);
+        reporter.leave(last.map(|(api, report)| (api, Report { has_stopped, ..report }))).await;
     }
     Ok(code)
 }

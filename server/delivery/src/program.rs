@@ -23,7 +23,7 @@ pub(crate) enum Order {
 
 /// Returns the exit code. `reload` gets the requests to read the settings again.
 pub(crate) async fn run(
-    mut supervisor: Supervisor,
+    supervisor: &mut Supervisor,
     signals: &mut Signals,
     mut orders: mpsc::Receiver<Order>,
     reload: &Notify,

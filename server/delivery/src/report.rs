@@ -38,6 +38,9 @@ pub struct Report {
     /// fills this in.
     #[serde(default)]
     pub(crate) crashes: u8,
+    /// Whether it was told to stop. Only its last report says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_stopped: bool,
     /// The keys and prefixes that it reads in its own datacenter.
     pub(crate) reads: Vec<What>,
 }
@@ -180,13 +183,20 @@ impl Reporter {
         reply.map(drop).map_err(|it| it.to_string())
     }
 
-    /// Removes the report, unless the cluster is down. That of a `failure` stays for a while.
-    pub(crate) async fn leave(mut self, failure: Outbox) {
-        if let Some((api, report)) = failure {
-            let written = timeout(TTL / 2, self.leave_behind(&api, &report)).await;
-            if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
-                Level::Warn.log(format!("cannot report the failure to {}: {error}", self.key));
+    /// Removes the report, unless the cluster is down. The `last` one stays for a while if it has a failure.
+    pub(crate) async fn leave(mut self, last: Outbox) {
+        match last {
+            // A running deployment sees this report among the changes.
+            Some((api, report)) if report.has_stopped && self.session.is_some() => {
+                _ = timeout(Duration::from_secs(1), self.write(api, &report)).await;
             }
+            Some((api, report)) if !report.has_stopped => {
+                let written = timeout(TTL / 2, self.leave_behind(&api, &report)).await;
+                if let Err(error) = written.unwrap_or_else(|_| Err("no answer".to_owned())) {
+                    Level::Warn.log(format!("cannot report the failure to {}: {error}", self.key));
+                }
+            }
+            Some(_) | None => {}
         }
         if let Some(session) = self.session {
             _ = timeout(Duration::from_secs(1), session.destroy()).await;

@@ -64,6 +64,7 @@ pub(crate) struct Supervisor {
     terminated: u8,
     running: Option<Program>,
     phase: Phase,
+    was_told_to_stop: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -77,7 +78,12 @@ enum Phase {
 
 impl Supervisor {
     pub(crate) const fn new(own: OwnSignals, terminated: u8) -> Self {
-        Self { own, terminated, running: None, phase: Phase::Steady }
+        Self { own, terminated, running: None, phase: Phase::Steady, was_told_to_stop: false }
+    }
+
+    /// Whether a signal has asked this process to end.
+    pub(crate) const fn was_told_to_stop(&self) -> bool {
+        self.was_told_to_stop
     }
 
     /// Whether [`on_run`](Self::on_run) may be called.
@@ -100,6 +106,9 @@ impl Supervisor {
 
     pub(crate) fn on_signal(&mut self, signal: Signal) -> Option<Action> {
         let is_listening = self.running.is_some() && !matches!(self.phase, Phase::Stopping(_));
+        let is_stop = matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT)
+            || Some(signal) == self.own.stop;
+        self.was_told_to_stop |= is_stop && Some(signal) != self.own.reload;
         match signal {
             _ if Some(signal) == self.own.reload => Some(Action::ReadSettings),
             _ if Some(signal) == self.own.stop => self.on_exit(INTERRUPTED),

@@ -190,6 +190,6 @@ impl Delivery {
         };
         let ((reads, _, seen), (index, version)) = (subject.at_home(), applied.clone());
         let has_started = Some(subject.version == running.version);
-        Report { index, version, state, seen, has_started, crashes: 0, reads }
+        Report { index, version, state, seen, has_started, crashes: 0, has_stopped: false, reads }
     }
 }

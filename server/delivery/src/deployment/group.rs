@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_api::diagnosis::list;
 use tribune_base::duration;
 
-use super::Policy;
+use super::{Policy, Soak, TIME_UP};
 
 /// What a deployment watches.
 #[derive(Clone, Debug)]
@@ -61,6 +61,8 @@ pub enum Condition {
     Crashed(String),
     /// Its health checks have not passed since this index.
     Unhealthy(u64),
+    /// It was told to stop, or is in maintenance.
+    Stopped,
 }
 
 /// Which keys of a deployment an instance reads.
@@ -75,200 +77,191 @@ pub enum Reads {
     Changes,
 }
 
-/// Why a deployment does not pass.
+/// Why a subject does not pass.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) cause: String,
     /// Whether the changes of this run may have caused it.
     pub(super) is_of_changes: bool,
-    /// The name under which the affected instances report. `None`: they belong to a service, or to any subject.
-    pub(super) application: Option<String>,
 }
 
+/// One subject. Its instances count if they read the changes, or in a run without changes any of the keys.
 #[derive(Debug)]
 pub(super) struct Group {
     subject: Subject,
-    instances_min: usize,
-    /// How each instance has fared with the keys before the write.
-    earlier: BTreeMap<String, Earlier>,
-    /// How many of their predecessors have crashed with those keys.
-    earlier_crashes: usize,
-    /// Whether any of them ran then.
-    has_run_earlier: bool,
-    /// Those of them that have to run, or to be replaced.
-    expected: BTreeSet<String>,
-    /// All instances that have run since the deployment began.
-    known: BTreeMap<String, Record>,
+    policy: Policy,
+    /// The ids of the instances before the write.
+    earlier: BTreeSet<String>,
+    /// Those of them that worked on the earlier keys.
+    worked: BTreeSet<String>,
+    /// All instances that have run since the deployment began, and whether each has begun to use its keys.
+    known: BTreeMap<String, bool>,
+    /// How many have to run.
+    wanted: usize,
     /// The session of each instance that runs, by its id.
     present: BTreeMap<String, String>,
     /// Those that are not well, each with the reason if it gives one.
     unfinished: BTreeMap<String, Option<String>>,
+    /// How many others run, and do not count.
+    others: usize,
     /// How many instances of a service fail their checks.
     unhealthy: usize,
-    /// The instances that are gone and not replaced. The oldest is first.
-    missing: VecDeque<Missing>,
-    /// Whether an instance has gone after it had begun to use the changes. Its successors may die before they can say so.
+    /// The instances that are gone and not replaced, each with the time. The oldest is first.
+    missing: VecDeque<(String, Duration)>,
+    /// Whether an instance has gone after it had begun to use the keys. Its successors may die before they can say so.
     has_lost_any: bool,
+    pub(super) soak: Soak,
+    has_soaked: bool,
+    /// Why it has failed without a rollback. It is no longer watched then.
+    pub(super) failure: Option<String>,
     warnings: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Earlier {
-    Well,
-    Unknown,
-    Failing,
-}
-
-/// What any report of an instance has shown.
-#[derive(Clone, Copy, Debug, Default)]
-struct Record {
-    reads: Reads,
-    /// Whether it has begun to use the keys of this deployment.
-    has_started: bool,
-}
-
-#[derive(Debug)]
-struct Missing {
-    id: String,
-    since: Duration,
-}
-
-impl Fault {
-    /// The first one that the changes may have caused, or else the first one.
-    pub(super) fn gravest(faults: impl IntoIterator<Item = Self>) -> Option<Self> {
-        faults.into_iter().min_by_key(|it| !it.is_of_changes)
+impl Subject {
+    pub(super) fn name(&self) -> &str {
+        let (Self::Application(name) | Self::Service(name)) = self;
+        name
     }
 }
 
 impl Group {
     /// Takes the instances before the write.
-    pub(super) fn new(
-        subject: Subject,
-        statuses: &[InstanceStatus],
-        policy: &Policy,
-    ) -> Result<Self, String> {
+    pub(super) fn new(subject: Subject, statuses: &[InstanceStatus], policy: Policy) -> Self {
         let mut group = Self {
             subject,
-            instances_min: policy.instances_min,
-            earlier: BTreeMap::new(),
-            earlier_crashes: 0,
-            has_run_earlier: statuses.iter().any(|it| it.session.is_some()),
-            expected: BTreeSet::new(),
+            policy,
+            earlier: BTreeSet::new(),
+            worked: BTreeSet::new(),
             known: BTreeMap::new(),
+            wanted: 0,
             present: BTreeMap::new(),
             unfinished: BTreeMap::new(),
+            others: 0,
             unhealthy: 0,
             missing: VecDeque::new(),
             has_lost_any: false,
+            soak: Soak::new(policy.timing.soak, policy.report_expiry),
+            has_soaked: false,
+            failure: None,
             warnings: Vec::new(),
         };
-        for status in statuses.iter().filter(|it| it.reads != Reads::Nothing) {
-            group.add_earlier(status, policy.unchanged_since);
+        let counted: Vec<_> = statuses.iter().filter(|it| group.counts(it)).collect();
+        if counted.is_empty() && !statuses.is_empty() {
+            group.policy.instances_min = 0;
         }
-        if group.present.is_empty() && group.has_run_earlier {
-            let name = group.name();
-            return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
-        }
-        group.warnings = group.first_warnings(policy);
-        Ok(group)
-    }
-
-    fn add_earlier(&mut self, status: &InstanceStatus, unchanged_since: Option<u64>) {
-        let InstanceStatus { id, session, condition, reads, has_started, crashes, .. } = status;
-        let earlier = match condition {
-            Condition::Well => Earlier::Well,
-            Condition::Unfinished => Earlier::Unknown,
-            Condition::Waiting(_)
-            | Condition::Failed(_)
-            | Condition::Crashed(_)
-            | Condition::Unhealthy(_) => Earlier::Failing,
+        let is_failing = |it: &Condition| {
+            !matches!(it, Condition::Well | Condition::Unfinished | Condition::Stopped)
         };
-        self.earlier.insert(id.clone(), earlier);
-        self.earlier_crashes += crashes;
-        if let Some(session) = session {
-            // The current keys are still the earlier ones.
-            let has_started = has_started.is_none_or(|it| it && *reads != Reads::Changes);
-            self.known.insert(id.clone(), Record { reads: *reads, has_started });
-            self.present.insert(id.clone(), session.clone());
-            self.expected.insert(id.clone());
-        } else if let Condition::Unhealthy(since) = condition
-            && unchanged_since.is_some_and(|it| it < *since)
-        {
-            // The run that has written the keys may have been killed before it could roll them back.
-            self.missing.push_back(Missing { id: id.clone(), since: Duration::ZERO });
-            self.expected.insert(id.clone());
+        let is_any_failing = counted.iter().any(|it| is_failing(&it.condition));
+        let mut uncounted = Vec::new();
+        for InstanceStatus { id, session, condition, has_started, .. } in counted {
+            group.earlier.insert(id.clone());
+            if let Some(session) = session {
+                // An instance on trial has worked so far.
+                if *condition == Condition::Well || !is_any_failing {
+                    group.worked.insert(id.clone());
+                }
+                // In a run with changes, the current keys are still the earlier ones.
+                let has_started = has_started.is_none_or(|it| it && !group.has_changes());
+                group.known.insert(id.clone(), has_started);
+                group.present.insert(id.clone(), session.clone());
+            } else if let Condition::Unhealthy(since) = condition {
+                // The run that has written the keys may have been killed before it could roll them back.
+                if policy.unchanged_since.is_some_and(|it| it < *since) {
+                    group.missing.push_back((id.clone(), Duration::ZERO));
+                } else {
+                    uncounted.push(id);
+                }
+            }
         }
-    }
-
-    fn first_warnings(&self, policy: &Policy) -> Vec<String> {
-        let name = self.name();
-        let uncounted = self.earlier.keys().filter(|it| !self.expected.contains(*it));
-        let uncounted: Vec<_> = uncounted.cloned().collect();
-        let is_concerned = self.known.values().any(|it| it.reads == Reads::Changes);
-        Vec::from_iter(match &self.subject {
-            Subject::Application(_) if self.present.is_empty() => {
+        group.wanted = group.present.len() + group.missing.len();
+        let name = group.name();
+        group.warnings.extend(match &group.subject {
+            _ if !group.is_concerned() => None,
+            Subject::Application(_) if group.present.is_empty() => {
                 Some(format!("no instance runs with -report={name}, so this waits for one"))
             }
-            Subject::Service(_) if self.present.is_empty() => Some(format!(
+            Subject::Service(_) if group.present.is_empty() => Some(format!(
                 "no instance of the service {name} passes its checks, so this waits for one"
             )),
-            Subject::Application(_) => (!is_concerned && policy.unchanged_since.is_none())
-                .then(|| format!("no instance of {name} reads the keys that change")),
-            Subject::Service(_) => (!uncounted.is_empty()).then(|| {
-                format!("these are unhealthy already, and do not count: {}", list(&uncounted))
-            }),
-        })
+            _ if uncounted.is_empty() => None,
+            Subject::Application(_) | Subject::Service(_) => {
+                Some(format!("these are unhealthy already, and do not count: {}", list(&uncounted)))
+            }
+        });
+        group
     }
 
-    /// Takes the instances as they are now. Returns a fault that ends the deployment.
+    const fn has_changes(&self) -> bool {
+        self.policy.unchanged_since.is_none()
+    }
+
+    /// A template that fails may not reach the keys that it has read before.
+    fn counts(&self, status: &InstanceStatus) -> bool {
+        let least = if self.has_changes() { Reads::Changes } else { Reads::Unchanged };
+        least <= status.reads || self.known.contains_key(&status.id)
+    }
+
+    /// Whether the deployment waits for it.
+    pub(super) fn is_concerned(&self) -> bool {
+        self.policy.instances_min != 0 || !self.known.is_empty()
+    }
+
+    /// Takes the instances as they are now. Returns a fault that ends its verification.
     pub(super) fn update(
         &mut self,
         statuses: &[InstanceStatus],
-        grace: Duration,
+        leader: &str,
         now: Duration,
     ) -> Option<Fault> {
         let before = std::mem::take(&mut self.present);
-        (self.unfinished, self.unhealthy) = (BTreeMap::new(), 0);
-        let mut faults: Vec<_> = statuses.iter().filter_map(|it| self.add(it)).collect();
-        self.missing.retain(|it| !self.present.contains_key(&it.id));
-        for id in before.into_keys() {
+        (self.unfinished, self.others, self.unhealthy) = (BTreeMap::new(), 0, 0);
+        let mut causes: Vec<_> = statuses.iter().filter_map(|it| self.add(it)).collect();
+        self.missing.retain(|it| !self.present.contains_key(&it.0));
+        for (id, session) in before {
             if !self.present.contains_key(&id) {
-                let has_last_report = statuses.iter().any(|it| it.id == id);
-                self.on_gone(id, has_last_report, now);
+                let last_report = statuses.iter().find(|it| it.id == id);
+                self.on_gone(id, &session, last_report, now);
             }
         }
         // In a rolling restart, the count stays lower while different instances are missing. One with a new id replaces
-        // the one that has been missing longest.
-        let lacking = self.expected.len().saturating_sub(self.present.len());
+        // the one that has been missing longest, or one that was told to stop.
+        let usual = self.earlier.iter().filter(|it| self.known.contains_key(*it)).count();
+        self.wanted = self.wanted.max(usual.min(self.present.len()));
+        let lacking = self.wanted.saturating_sub(self.present.len());
         self.missing.drain(..self.missing.len().saturating_sub(lacking));
-        if let Some(Missing { id, .. }) = self.missing.front().filter(|it| it.since + grace <= now)
-        {
-            let cause =
-                format!("{id} has been missing or unhealthy for {}", duration::format(grace));
-            faults.push(self.fault(cause, self.has_lost_any));
+
+        let (grace, has_failed) = (self.policy.timing.grace, !causes.is_empty());
+        if let Some((id, _)) = self.missing.front().filter(|it| it.1 + grace <= now) {
+            causes.push(format!(
+                "{id} has been missing or unhealthy for {}",
+                duration::format(grace)
+            ));
         }
-        Fault::gravest(faults)
+        let sessions: BTreeSet<_> = self.present.values().map(String::as_str).collect();
+        self.soak.check(&sessions);
+        if has_failed || self.obstacle().is_some() {
+            self.soak.reset();
+        } else {
+            self.has_soaked = self.soak.observe(sessions, leader, now);
+        }
+        let is_of_changes = self.has_changes() && (has_failed || self.has_lost_any);
+        causes.into_iter().next().map(|cause| Fault { cause, is_of_changes })
     }
 
     /// Returns the failure of the instance.
-    fn add(&mut self, status: &InstanceStatus) -> Option<Fault> {
-        let InstanceStatus { id, session, condition, .. } = status;
-        let earlier = self.known.get(id).copied();
-        let mut record = earlier.unwrap_or_default();
-        // A template that fails may not reach the keys that it has read before.
-        record.reads = record.reads.max(status.reads);
-        record.has_started |= status.has_started.unwrap_or(true);
-        if record.reads == Reads::Nothing {
+    fn add(&mut self, status: &InstanceStatus) -> Option<String> {
+        let InstanceStatus { id, session, condition, has_started, .. } = status;
+        if !self.counts(status) {
+            self.others += usize::from(session.is_some());
             return None;
         }
-        if session.is_some() || earlier.is_some() {
-            self.known.insert(id.clone(), record);
+        let is_known = self.known.contains_key(id);
+        if session.is_some() || is_known {
+            *self.known.entry(id.clone()).or_default() |= has_started.unwrap_or(true);
         }
         if let Some(session) = session {
             self.present.insert(id.clone(), session.clone());
-            if self.earlier.contains_key(id) {
-                self.expected.insert(id.clone());
-            }
             if let Condition::Waiting(why) = condition {
                 self.unfinished.insert(id.clone(), Some(why.clone()));
             } else if *condition != Condition::Well {
@@ -276,77 +269,77 @@ impl Group {
             }
         }
         match condition {
-            Condition::Crashed(_) if earlier.is_none() => {}
+            Condition::Crashed(_) if !is_known => {}
             Condition::Failed(why) | Condition::Crashed(why) => {
-                let is_of_changes = record.reads == Reads::Changes;
-                return Some(self.fault(format!("{id} has failed: {why}"), is_of_changes));
+                return Some(format!("{id} has failed: {why}"));
             }
             Condition::Unhealthy(_) => self.unhealthy += 1,
-            Condition::Well | Condition::Unfinished | Condition::Waiting(_) => {}
+            Condition::Well
+            | Condition::Unfinished
+            | Condition::Waiting(_)
+            | Condition::Stopped => {}
         }
         None
     }
 
-    /// An instance reports before it uses new keys. So if its last report does not say so, they have not ended it. Most
-    /// often, the earlier keys have, and only its report was left.
-    fn on_gone(&mut self, id: String, has_last_report: bool, now: Duration) {
-        let Record { reads, has_started } = self.known[&id];
-        if !has_started && has_last_report && self.expected.remove(&id) {
-            self.warnings
-                .push(format!("{id} has ended before it tried the keys, or can no longer report. It does not count"));
-            self.earlier.insert(id, Earlier::Failing);
-            return;
+    fn on_gone(
+        &mut self,
+        id: String,
+        session: &str,
+        last_report: Option<&InstanceStatus>,
+        now: Duration,
+    ) {
+        let has_started = self.known[&id];
+        if last_report.is_some_and(|it| it.condition == Condition::Stopped) {
+            self.wanted = self.wanted.saturating_sub(1);
+            self.soak.release(session, self.policy.instances_min.max(1));
+        } else if !has_started && last_report.is_some() && self.earlier.remove(&id) {
+            // An instance reports before it uses new keys. So the earlier ones have ended it, and only its report was left.
+            self.wanted = self.wanted.saturating_sub(1);
+            self.worked.remove(&id);
+            self.warnings.push(format!(
+                "{id} has ended before it tried the keys, or can no longer report. It does not count"
+            ));
+        } else {
+            self.has_lost_any |= has_started;
+            self.missing.push_back((id, now));
         }
-        self.has_lost_any |= has_started && reads == Reads::Changes;
-        self.missing.push_back(Missing { id, since: now });
     }
 
     /// Why the soak cannot begin.
-    pub(super) fn obstacle(&self) -> Option<Fault> {
-        let (name, count) = (self.name(), self.present.len());
-        if !self.unfinished.is_empty() || !self.missing.is_empty() {
-            let is_of_changes = self.has_lost_any
-                || self.unfinished.keys().any(|it| self.known[it].reads == Reads::Changes);
-            let cause = format!("not all instances of {name} run well on the keys");
-            return Some(self.fault(cause, is_of_changes));
+    fn obstacle(&self) -> Option<String> {
+        let (name, count, count_min) =
+            (self.name(), self.present.len() + self.others, self.policy.instances_min);
+        // The trial of an instance that starts during the soak does not hold that up.
+        let has_joined = |id| self.is_soaking() && !self.soak.counted.contains(&self.present[id]);
+        let is_waiting = self.unfinished.iter().any(|(id, why)| why.is_some() || !has_joined(id));
+        if is_waiting || !self.missing.is_empty() {
+            return Some(format!("not all instances of {name} run well on the keys"));
         }
-        (count < self.instances_min).then(|| {
-            self.fault(
-                format!("{name} has {count} of at least {} instances", self.instances_min),
-                false,
-            )
-        })
+        (count < count_min).then(|| format!("{name} has {count} of at least {count_min} instances"))
     }
 
-    fn fault(&self, cause: String, is_of_changes: bool) -> Fault {
-        Fault { cause, is_of_changes, application: self.application().map(str::to_owned) }
+    /// Its fault when the time is up.
+    pub(super) fn lateness(&self) -> Fault {
+        let cause = self.obstacle().unwrap_or_else(|| "instances keep ending".to_owned());
+        let is_of_changes =
+            self.has_changes() && (self.has_lost_any || !self.unfinished.is_empty());
+        Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }
     }
 
-    pub(super) fn application(&self) -> Option<&str> {
-        match &self.subject {
-            Subject::Application(name) => Some(name),
-            Subject::Service(_) => None,
-        }
-    }
-
-    /// Whether this is an application, and `application` names another one. A service may belong to any.
-    pub(super) fn is_other_than(&self, application: Option<&str>) -> bool {
-        self.application().zip(application).is_some_and(|(own, other)| own != other)
-    }
-
-    /// Why the earlier keys must not be restored.
+    /// Why the earlier keys are no better.
     pub(super) fn objection(&self) -> Option<String> {
-        let count = |wanted| self.earlier.values().filter(|it| **it == wanted).count();
-        if !self.has_run_earlier {
-            return Some(format!("no instance of {} ran on the earlier keys", self.name()));
-        }
-        (count(Earlier::Well) < count(Earlier::Failing) + self.earlier_crashes)
-            .then(|| format!("{} has failed with the earlier keys too", self.name()))
+        self.worked
+            .is_empty()
+            .then(|| format!("no instance of {} worked on the earlier keys", self.name()))
     }
 
-    /// Whether an instance ran well on the earlier keys.
-    pub(super) fn was_well(&self) -> bool {
-        self.earlier.values().any(|it| *it == Earlier::Well)
+    pub(super) const fn is_soaking(&self) -> bool {
+        self.soak.since().is_some()
+    }
+
+    pub(super) const fn has_soaked(&self) -> bool {
+        self.is_soaking() && self.has_soaked
     }
 
     pub(super) const fn unhealthy(&self) -> usize {
@@ -354,7 +347,7 @@ impl Group {
     }
 
     pub(super) fn progress(&self) -> String {
-        let total = self.expected.len().max(self.present.len() + self.unhealthy);
+        let total = self.wanted.max(self.present.len() + self.unhealthy);
         let word = match self.subject {
             Subject::Application(_) => "applied",
             Subject::Service(_) => "passing",
@@ -371,20 +364,11 @@ impl Group {
         self.present.len() - self.unfinished.len()
     }
 
-    pub(super) fn sessions(&self) -> impl Iterator<Item = &str> {
-        self.present.values().map(String::as_str)
-    }
-
-    pub(super) const fn has_lost_any(&self) -> bool {
-        self.has_lost_any
-    }
-
     pub(super) fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
-    fn name(&self) -> &str {
-        let (Subject::Application(name) | Subject::Service(name)) = &self.subject;
-        name
+    pub(super) fn name(&self) -> &str {
+        self.subject.name()
     }
 }

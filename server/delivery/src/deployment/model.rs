@@ -2,15 +2,20 @@
 //! reports linger, leaders change, and pipelines overlap, are cancelled or killed, and run again.
 
 mod instances;
+mod surroundings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_base::rng::Rng;
 
-use super::{Condition, Deployment, Folder, Observation, Policy, Subject, Timing, Verdict};
+use super::{
+    Condition, Deployment, Exemptions, Folder, InstanceStatus, Observation, Policy, Subject,
+    Timing, Verdict,
+};
 use crate::rollout::model::require;
 use instances::{Instances, TTL};
+use surroundings::Surroundings;
 
 /// A mistake in the use of the machine, which the invariants must find.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,6 +28,9 @@ enum Bug {
     ReportsEarlierError,
     StartsBeforeReporting,
     RefusesWithoutInstances,
+    WeighsEarlierCrashes,
+    ReportsNoStop,
+    IgnoresAgeOfKeys,
 }
 
 /// The values of the two keys.
@@ -34,6 +42,9 @@ const FATAL: u64 = 1;
 const LETHAL: u64 = 2;
 /// No earlier pipeline has used these values.
 const CORRECTION: Directory = [6, 7];
+
+/// Keys of this age have outlasted any soak, and the reports of the instances that they have killed.
+const OLD: Duration = Duration::from_secs(30);
 
 struct Pipeline {
     directory: Directory,
@@ -64,8 +75,10 @@ struct World {
     bug: Option<Bug>,
     rng: Rng,
     instances: Instances,
+    surroundings: Surroundings,
     /// The value and the index of each key.
     keys: [(u64, u64); 2],
+    written_at: Duration,
 }
 
 impl World {
@@ -94,7 +107,11 @@ impl World {
             }
             Stage::Watching(deployment, None) => {
                 let seen = Observation {
-                    groups: Vec::from_iter(pipeline.verifies.then(|| self.statuses(pipeline))),
+                    groups: self
+                        .subjects(pipeline, self.statuses(pipeline))
+                        .into_iter()
+                        .map(|it| it.1)
+                        .collect(),
                     leader: self.instances.leader(self.bug),
                     folder: None,
                 };
@@ -115,8 +132,21 @@ impl World {
         Ok(())
     }
 
-    fn statuses(&self, pipeline: &Pipeline) -> Vec<super::InstanceStatus> {
+    fn statuses(&self, pipeline: &Pipeline) -> Vec<InstanceStatus> {
         self.instances.statuses(pipeline.has_changes(), pipeline.began_at)
+    }
+
+    /// The application with these instances, and what else the pipeline watches.
+    fn subjects(
+        &self,
+        pipeline: &Pipeline,
+        own: Vec<InstanceStatus>,
+    ) -> Vec<(Subject, Vec<InstanceStatus>)> {
+        if pipeline.verifies {
+            self.surroundings.around(own, &self.instances, pipeline.has_changes())
+        } else {
+            Vec::new()
+        }
     }
 
     fn begin(&self, pipeline: &mut Pipeline) -> Stage {
@@ -138,8 +168,18 @@ impl World {
             instances_min: 1,
             unchanged_since: (!pipeline.has_changes()).then_some(0),
         };
-        let before = pipeline.verifies.then(|| (Subject::Application("shop".into()), statuses));
-        Deployment::new(policy, Vec::from_iter(before)).map_or(Stage::Exited(1), Stage::Begun)
+        let mut before = self.subjects(pipeline, statuses);
+        if self.bug == Some(Bug::WeighsEarlierCrashes) {
+            for status in before.iter_mut().flat_map(|it| &mut it.1).filter(|it| it.crashes != 0) {
+                status.condition = Condition::Crashed(String::new());
+            }
+        }
+        let age = self.instances.now - self.written_at;
+        let has_old_keys =
+            !pipeline.has_changes() && OLD <= age && self.bug != Some(Bug::IgnoresAgeOfKeys);
+        let exemptions = Exemptions { allows_idle: true, has_old_keys };
+        Deployment::with_exemptions(policy, exemptions, before)
+            .map_or(Stage::Exited(1), Stage::Begun)
     }
 
     fn write(&mut self, pipeline: &mut Pipeline, mut deployment: Deployment) -> Stage {
@@ -171,7 +211,9 @@ impl World {
         )?;
         require(
             !pipeline.verifies
-                || self.instances.have_lived(&deployment.soak.counted, pipeline.soak),
+                || !pipeline.has_changes()
+                    && OLD <= pipeline.began_at - self.written_at.min(pipeline.began_at)
+                || self.instances.have_lived(&deployment.groups[0].soak.counted, pipeline.soak),
             "0: the counted instances were alive together after their trials",
         )?;
         Ok(Stage::Exited(0))
@@ -203,6 +245,7 @@ impl World {
             self.keys[n] = (values[n], self.instances.version() as u64 + 1);
         }
         if pipeline.has_changes() {
+            self.written_at = self.instances.now;
             self.instances.on_write(self.keys.map(|it| it.0));
         }
     }
@@ -263,7 +306,9 @@ impl Pipeline {
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
     let mut rng = Rng::new(seed);
-    let mut world = World { bug, instances: Instances::new(&mut rng, bug), rng, keys: [(0, 0); 2] };
+    let (instances, surroundings) = (Instances::new(&mut rng, bug), Surroundings::default());
+    let mut world =
+        World { bug, instances, surroundings, rng, keys: [(0, 0); 2], written_at: Duration::ZERO };
     world.run_overlapping()?;
     world.instances.restarts = false;
     if world.rng.chance(1, 3) {
@@ -273,8 +318,23 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
         world.instances.step(&mut world.rng, false)?;
     }
     require(world.run_alone(CORRECTION)? == 0, "a correction passes")?;
+
+    world.surroundings = Surroundings::draw(&mut world.rng);
+    let good = [CORRECTION[1], CORRECTION[0]];
+    world.instances.stops_left = world.rng.below(4);
+    require(world.run_alone(good)? == 0, "a good change passes beside ordinary life")?;
+    world.instances.stops_left = 0;
+    while world.instances.now < world.written_at + OLD {
+        world.instances.step(&mut world.rng, false)?;
+    }
+    let began_at = world.instances.now;
+    require(
+        world.run_alone(good)? == 0 && world.instances.now - began_at < TTL / 3,
+        "a run without changes is quick",
+    )?;
+
     world.instances.lifetime_max = Duration::from_millis(500 * world.rng.below(2));
-    let bad = [CORRECTION[0], if world.rng.chance(1, 2) { FATAL } else { LETHAL }];
+    let bad = [good[0], if world.rng.chance(1, 2) { FATAL } else { LETHAL }];
     require(world.run_alone(bad)? == 2, "a bad change of good keys is rolled back")
 }
 
@@ -297,6 +357,9 @@ fn the_model_finds_each_planted_bug() {
         (Bug::ForgetsEarlierFailure, "known to fail"),
         (Bug::StartsBeforeReporting, "is rolled back"),
         (Bug::RefusesWithoutInstances, "a correction passes"),
+        (Bug::WeighsEarlierCrashes, "is rolled back"),
+        (Bug::ReportsNoStop, "only a failure of these keys"),
+        (Bug::IgnoresAgeOfKeys, "is quick"),
     ] {
         let is_found = |seed| run(seed, Some(bug)).is_err_and(|it| it.contains(invariant));
         assert!((0..500).any(is_found), "{bug:?}");

@@ -14,8 +14,8 @@ use tribune_client::follow::BlockingQuery;
 use tribune_client::rows::{Rows, Update};
 use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_delivery::deployment::{
-    Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Reads, Subject, Timing,
-    Verdict,
+    Condition, Deployment, Exemptions, Folder, InstanceStatus, Observation, Policy, Reads, Subject,
+    Timing, Verdict,
 };
 use tribune_delivery::report::{self, Failure, Instance, Reports};
 use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
@@ -32,9 +32,10 @@ pub(super) struct Options {
     /// Roll back if this service loses a healthy instance. May be repeated.
     #[arg(long, value_name = "name")]
     service: Vec<String>,
-    /// The fewest instances that each -verify and -service needs.
-    #[arg(long, value_name = "number", default_value_t = 1)]
-    instances: usize,
+    /// The fewest instances that each -verify and -service needs. The default is 1, but 0 for one that has none while
+    /// others have some.
+    #[arg(long, value_name = "number")]
+    instances: Option<usize>,
     /// How long all must be well. The default is 1m with -service, and 0s otherwise. With -verify, 17s follow.
     #[arg(long, value_name = "duration", value_parser = duration::parse)]
     soak: Option<Duration>,
@@ -67,6 +68,8 @@ struct Service {
     rows: Rows,
     /// By their ids.
     statuses: BTreeMap<String, InstanceStatus>,
+    /// The newest index of the keys that have their values already.
+    written_at: u64,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -74,7 +77,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 impl Options {
     pub(super) fn check(&self) -> Result<(), String> {
         if self.verify.iter().chain(&self.service).any(String::is_empty)
-            || (self.soak.is_some() || self.instances != 1) && self.is_off()
+            || (self.soak.is_some() || self.instances.is_some_and(|it| it != 1)) && self.is_off()
         {
             return Err("Error! A verification needs a name after -verify or -service".to_owned());
         }
@@ -91,7 +94,7 @@ impl Options {
         Policy {
             timing: Timing { soak, grace: self.grace, timeout: self.timeout },
             report_expiry: if self.verify.is_empty() { Duration::ZERO } else { report::EXPIRY },
-            instances_min: self.instances,
+            instances_min: self.instances.unwrap_or(1),
             unchanged_since,
         }
     }
@@ -108,8 +111,11 @@ impl Watch {
         written_at: u64,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, String> {
-        let service =
-            |it: &String| Service { rows: Rows::health(api, it), statuses: BTreeMap::new() };
+        let service = |it: &String| Service {
+            rows: Rows::health(api, it),
+            statuses: BTreeMap::new(),
+            written_at,
+        };
         let mut observer = Observer {
             api: api.clone(),
             all_keys,
@@ -121,7 +127,14 @@ impl Watch {
         let applications = options.verify.iter().cloned().map(Subject::Application);
         let subjects = applications.chain(options.service.iter().cloned().map(Subject::Service));
         let policy = options.policy(changes.is_empty().then_some(written_at));
-        let deployment = Deployment::new(policy, subjects.zip(groups).collect())?;
+        let duration = policy.timing.soak + policy.report_expiry;
+        let exemptions = Exemptions {
+            allows_idle: options.instances.is_none(),
+            has_old_keys: changes.is_empty()
+                && age_of(api, written_at).await.is_some_and(|it| duration <= it),
+        };
+        let deployment =
+            Deployment::with_exemptions(policy, exemptions, subjects.zip(groups).collect())?;
         let signals = (!options.is_off()).then(|| Signals::new([])).transpose();
         let signals = signals.map_err(|it| format!("cannot handle signals: {it}"))?;
         let mut watch = Self { deployment, observer, signals };
@@ -178,6 +191,15 @@ impl Watch {
     }
 }
 
+/// How long ago the servers have committed this index, by the clock of this machine. Earlier releases do not say.
+async fn age_of(api: &ApiClient, index: u64) -> Option<Duration> {
+    let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
+    let answer: Value = reply.and_then(|it| it.json()).ok()?;
+    let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;
+    // The servers note the time once a second.
+    Some(Duration::from_millis(tribune_io::clock::wall().0.saturating_sub(time.0 + 1_000)))
+}
+
 async fn interruption(signals: Option<&mut Signals>) {
     match signals {
         Some(signals) => _ = signals.next_of(&ENDING).await,
@@ -232,22 +254,37 @@ impl Service {
     async fn update(&mut self, is_whole: bool, reads: Reads) -> Result<(), Failure> {
         let Update::<Value> { is_whole, changes } = self.rows.next(is_whole).await?;
         if is_whole {
-            self.statuses.clear();
+            self.statuses.retain(|_, it| it.condition == Condition::Stopped);
         }
         for (row, exists) in changes {
             let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
                 .map(|it| it.as_str().unwrap_or_default())
                 .join(" on ");
             let failing = items(&row["Checks"]).iter().filter(|it| it["Status"] != "passing");
-            if !exists || failing.clone().any(is_beyond_keys) {
+            let has = |is_it: fn(&str) -> bool| {
+                failing.clone().any(|it| it["CheckID"].as_str().is_some_and(is_it))
+            };
+            let is_drained =
+                has(|it| it == NODE_MAINTENANCE || it.starts_with(SERVICE_MAINTENANCE_PREFIX));
+            // A machine that is down says nothing about the earlier keys.
+            if !is_drained && (!exists || has(|it| it == SERF_HEALTH)) {
                 self.statuses.remove(&id);
                 continue;
             }
-            let since = failing.map(|it| it["ModifyIndex"].as_u64().unwrap_or(u64::MAX)).max();
+            // A check that is newer than the keys has not passed before them.
+            let failed_at = |it: &Value| match it["CreateIndex"].as_u64() {
+                Some(created) if self.written_at < created => 0,
+                Some(_) | None => it["ModifyIndex"].as_u64().unwrap_or(u64::MAX),
+            };
+            let since = failing.map(failed_at).max();
             let status = InstanceStatus {
                 id: id.clone(),
                 session: since.is_none().then(|| id.clone()),
-                condition: since.map_or(Condition::Well, Condition::Unhealthy),
+                condition: if is_drained {
+                    Condition::Stopped
+                } else {
+                    since.map_or(Condition::Well, Condition::Unhealthy)
+                },
                 reads,
                 ..InstanceStatus::default()
             };
@@ -255,12 +292,6 @@ impl Service {
         }
         Ok(())
     }
-}
-
-/// Whether a check stands for maintenance or for a machine that is down. That says nothing about the earlier keys.
-fn is_beyond_keys(check: &Value) -> bool {
-    let id = check["CheckID"].as_str().unwrap_or_default();
-    [SERF_HEALTH, NODE_MAINTENANCE].contains(&id) || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
 }
 
 fn reading(what: &str, failure: Failure) -> Failure {

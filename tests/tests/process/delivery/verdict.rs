@@ -68,7 +68,7 @@ fn the_correction_of_a_typo_passes_and_the_typo_is_never_restored() {
     expect_states(&shop.all.client, "applied", 3);
     shop.deploy("2O", "").ends(0, "written");
     expect_states(&shop.all.client, "waiting", 2);
-    shop.deploy("3O", "-verify=shop").ends(1, "shop has failed with the earlier keys too");
+    shop.deploy("3O", "-verify=shop").ends(1, "no instance of shop worked on the earlier keys");
     assert_eq!(shop.get("shop/pool"), "3O");
     shop.deploy("20", "-verify=shop").ends(0, "3 of 3 applied");
     assert_eq!(starts(&shop.place, "20"), 3);
@@ -147,7 +147,7 @@ fn a_correction_is_written_while_no_instance_runs() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn the_keys_of_a_crash_loop_are_not_restored_although_an_instance_is_well_between_crashes() {
+fn earlier_crashes_do_not_prevent_a_rollback() {
     let shop = Shop::start();
     shop.place.write("run", "until [ -e crash ]; do sleep 0.1; done; rm crash; exit 3");
     for ids in [[1, 1, 1], [2, 3, 4]] {
@@ -164,13 +164,14 @@ fn the_keys_of_a_crash_loop_are_not_restored_although_an_instance_is_well_betwee
             running.ends(3, "");
         }
         let _running = start(ids[2]);
-        shop.deploy("bad", "-verify=shop").ends(1, "shop has failed with the earlier keys too");
+        shop.deploy("bad", "-verify=shop").ends(2, "The changes are rolled back");
+        assert_eq!(shop.get("shop/pool"), format!("1{}", ids[0]));
     }
 }
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_failure_after_the_change_of_a_shared_key_rolls_no_deployment_back() {
+fn the_change_of_a_key_outside_the_directory_does_not_prevent_a_rollback() {
     let shop = Shop::start();
     shop.all.client.put("/v1/kv/common/code", "0");
     shop.place.write("run", "[ $code = 0 ] && exec sleep 600");
@@ -180,8 +181,8 @@ fn a_failure_after_the_change_of_a_shared_key_rolls_no_deployment_back() {
     let deployment = shop.deploy("20", "-verify=shop -soak=10m");
     deployment.expect("watching");
     shop.all.client.put("/v1/kv/common/code", "1");
-    deployment.ends(1, "but another writer has changed common/code");
-    assert_eq!(shop.get("shop/pool"), "20");
+    deployment.ends(2, "The changes are rolled back");
+    assert_eq!([shop.get("shop/pool"), shop.get("common/code")], ["10", "1"]);
 }
 
 #[test]
@@ -249,4 +250,69 @@ fn a_killed_deployment_that_runs_again_finds_the_unhealthy_instances() {
     for _ in 0..2 {
         shop.deploy("30", "-service=web -soak=1s").ends(0, "except 2 that fail their checks");
     }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn dead_registrations_and_an_idle_service_do_not_prevent_a_rollback() {
+    let shop = Shop::start();
+    for id in 1..=5 {
+        shop.set_health(id, if id <= 2 { "passing" } else { "critical" });
+    }
+    let watched = "-service=web -service=worker -grace=1s";
+    shop.deploy("20", &format!("{watched} -soak=1s"))
+        .ends(0, "no instance, and are not verified: worker");
+    let bad = shop.deploy("2O", watched);
+    bad.expect("watching");
+    shop.set_health(1, "critical");
+    shop.set_health(2, "critical");
+    bad.ends(2, "The changes are rolled back");
+    assert_eq!(shop.get("shop/pool"), "20");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_good_change_passes_while_instances_stop_and_start() {
+    let shop = Shop::start();
+    let [first, second, _third] = shop.start_instances("");
+    shop.place.write("in", "{{ key `shop/host` }}");
+    let south = shop.run("template -report=south -template=in:out");
+    eventually("it reports", || {
+        shop.run("delivery status south").wait() == Some(0) && shop.place.read("out") == "a"
+    });
+    let deployment = shop.deploy("20", "-verify=shop -verify=south -verify=idle -grace=1s");
+    deployment.expect("3 of 3 applied; watching");
+    first.signal("TERM");
+    south.signal("KILL");
+    deployment.expect("2 of 2 applied");
+    let _new = instance(&shop.place, &shop.all.client, 4, "-min-healthy-time=1h", "sleep 600");
+    second.signal("INT");
+    deployment.ends(0, "Success!");
+    assert_eq!(shop.get("shop/pool"), "20");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_run_without_changes_does_not_watch_old_keys_or_count_a_dead_registration() {
+    let shop = Shop::start();
+    shop.set_health(1, "passing");
+    shop.set_health(2, "passing");
+    shop.deploy("20", "-service=web -soak=3s").ends(0, "watching");
+    shop.set_health(3, "critical");
+    shop.deploy("20", "-service=web -soak=1m -grace=0s").expect("2 of 3 passing; watching");
+    shop.set_health(2, "critical");
+    eventually("the keys are old", || {
+        let mut run = shop.deploy("20", "-service=web -soak=3s -grace=0s");
+        run.wait() == Some(0) && !run.log().contains("watching")
+    });
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_progress_of_many_tenants_is_one_sum() {
+    let shop = Shop::start();
+    let names = String::from_iter((0..200).map(|it| format!("-verify=tenant-{it} ")));
+    let deployment = shop.deploy("20", &names);
+    deployment.expect("0 of 200 applications and services are well; tenant-0: ");
+    assert!(deployment.log().len() < 2_000, "{}", deployment.log());
 }

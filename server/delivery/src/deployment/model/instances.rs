@@ -20,6 +20,8 @@ pub(super) struct Instances {
     pub(super) now: Duration,
     /// Whether instances that are down start again.
     pub(super) restarts: bool,
+    /// How many more instances will be told to stop. Some of them return.
+    pub(super) stops_left: u64,
     /// How long a supervisor can survive a lethal value.
     pub(super) lifetime_max: Duration,
     /// The keys of each version.
@@ -41,6 +43,10 @@ struct Process {
     passed_at: BTreeMap<usize, Duration>,
     dies_at: Option<Duration>,
     died_at: Option<Duration>,
+    /// Whether it was told to stop.
+    has_stopped: bool,
+    /// Whether no other one replaces it.
+    is_scaled_in: bool,
 }
 
 struct Report {
@@ -63,6 +69,7 @@ impl Instances {
             fleet,
             now: Duration::ZERO,
             restarts: true,
+            stops_left: 0,
             lifetime_max: TTL,
             versions: vec![[0, 0]],
             current: (0..count).collect(),
@@ -91,9 +98,12 @@ impl Instances {
             }
             if self.process(n).died_at.is_none() {
                 self.act(n, rng)?;
-            } else if self.restarts && rng.chance(1, 20) {
+            } else if self.restarts && !self.process(n).is_scaled_in && rng.chance(1, 20) {
                 self.restart(n, rng);
             }
+        }
+        if self.stops_left != 0 && rng.chance(1, 30) {
+            self.stop_one(rng);
         }
         match rng.below(if has_faults { 400 } else { 1 }) {
             1..4 => self.kill(rng.below(self.current.len() as u64) as usize, rng),
@@ -188,6 +198,40 @@ impl Instances {
         }
     }
 
+    /// Tells an instance to stop, unless it is the last one with a report.
+    fn stop_one(&mut self, rng: &mut Rng) {
+        let has_report = |n: &usize| {
+            let report = self.reports.get(&self.process(*n).id);
+            self.process(*n).died_at.is_none()
+                && report.is_some_and(|it| it.holder == Some(self.current[*n]))
+        };
+        let running: Vec<_> = (0..self.current.len()).filter(has_report).collect();
+        if running.len() < 2 {
+            return;
+        }
+        let n = running[rng.below(running.len() as u64) as usize];
+        let (failed, now, says_so) =
+            (self.failed.clone(), self.now, self.bug != Some(Bug::ReportsNoStop));
+        let report = self.end(n).expect("it holds its report");
+        report.expires_at = now;
+        if says_so {
+            report.condition = Condition::Stopped;
+        }
+        let process = &mut self.processes[self.current[n]];
+        (process.has_stopped, process.is_scaled_in) = (true, rng.chance(1, 2));
+        (self.failed, self.stops_left) = (failed, self.stops_left - 1);
+    }
+
+    /// What the checks of a service say about each id. An instance is drained before it stops.
+    pub(super) fn health(&self) -> BTreeMap<String, Condition> {
+        let condition = |it: &Process| match it.died_at {
+            Some(_) if it.has_stopped => Condition::Stopped,
+            Some(_) => Condition::Unhealthy(1),
+            None => Condition::Well,
+        };
+        self.processes.iter().map(|it| (it.id.clone(), condition(it))).collect()
+    }
+
     pub(super) fn kill_all(&mut self, rng: &mut Rng) {
         for n in 0..self.current.len() {
             self.kill(n, rng);
@@ -235,7 +279,7 @@ impl Instances {
             statuses.push(InstanceStatus {
                 id: id.clone(),
                 session: report.holder.filter(|_| exists).map(|it| it.to_string()),
-                condition: if is_current && exists {
+                condition: if is_current && exists || report.condition == Condition::Stopped {
                     report.condition.clone()
                 } else {
                     Condition::Unfinished

@@ -18,7 +18,8 @@ impl<'a> ServiceLookup<'a> {
     /// `wants` says whether the lookup asks for an instance.
     pub(crate) fn new(
         rows: Reader<'a>,
-        (service, route): (&str, Route),
+        service: &str,
+        route: Route,
         only_passing: bool,
         wants: impl Fn(Instance<'a>) -> bool,
     ) -> Self {

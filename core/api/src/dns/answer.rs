@@ -200,7 +200,8 @@ fn below(
             let all = lookup::candidates(
                 zone.snapshot,
                 zone.config,
-                (service, route),
+                service,
+                route,
                 TagAndPort::default(),
             );
             let all = all.into_iter().map(|it| (it, it.placement)).collect();

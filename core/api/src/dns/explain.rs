@@ -85,7 +85,7 @@ impl<'a> Explanation<'a> {
                 });
             }
         }
-        let lookup = rows.map(|it| (it, lookup::begin(it, config, (&service, Route::Direct), all)));
+        let lookup = rows.map(|it| (it, lookup::begin(it, config, &service, Route::Direct, all)));
         Self { name: is_found.then_some(name), lookup, records }
     }
 

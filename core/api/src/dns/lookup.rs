@@ -51,10 +51,11 @@ pub(super) fn wanted<'a>(
 pub(super) fn begin<'a>(
     snapshot: Reader<'a>,
     config: &Config,
-    target: (&str, Route),
+    service: &str,
+    route: Route,
     wanted: TagAndPort<'_>,
 ) -> ServiceLookup<'a> {
-    ServiceLookup::new(snapshot, target, config.only_passing, |it| {
+    ServiceLookup::new(snapshot, service, route, config.only_passing, |it| {
         port_of(it.service, wanted).is_some()
     })
 }
@@ -63,10 +64,11 @@ pub(super) fn begin<'a>(
 pub(super) fn candidates<'a>(
     snapshot: Reader<'a>,
     config: &Config,
-    (service, route): (&str, Route),
+    service: &str,
+    route: Route,
     wanted: TagAndPort<'_>,
 ) -> Vec<Candidate<'a>> {
-    let (lookup, mut usable) = (begin(snapshot, config, (service, route), wanted), Vec::new());
+    let (lookup, mut usable) = (begin(snapshot, config, service, route, wanted), Vec::new());
     for it in snapshot.routed(service, route) {
         let placement = lookup.judge_checks(&it);
         if let Some(named_port) = port_of(it.service, wanted).filter(|_| placement.is_usable()) {
@@ -88,7 +90,7 @@ pub(super) fn select<'a>(
     mut add_records: impl FnMut(&mut dyn Iterator<Item = Candidate<'a>>, &mut Rng) -> bool,
 ) {
     let Zone { snapshot, config, .. } = *zone;
-    let lookup = begin(snapshot, config, (service, Route::Direct), wanted);
+    let lookup = begin(snapshot, config, service, Route::Direct, wanted);
     let mut add_for = |caller| {
         let drawn = lookup.draw(service, caller, order_for(kind), rng.draw(), move |it| {
             port_of(it.0.service, wanted).map(|_| it.1)

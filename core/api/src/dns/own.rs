@@ -59,10 +59,10 @@ impl OwnRecords {
                 own.tags.extend(
                     tag.and_then(TagAndPort::in_tag).unwrap_or(wanted).tag.map(str::to_owned),
                 );
-                lookup::candidates(snapshot, config, (name, Route::Direct), wanted)
+                lookup::candidates(snapshot, config, name, Route::Direct, wanted)
             }
             Lookup::Mesh(name, route) => {
-                lookup::candidates(snapshot, config, (name, route), TagAndPort::default())
+                lookup::candidates(snapshot, config, name, route, TagAndPort::default())
             }
             Lookup::PreparedQuery(name) => {
                 let resolved = Resolved::find(snapshot, name).ok()?;

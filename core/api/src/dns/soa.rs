@@ -32,7 +32,8 @@ pub(super) fn name_servers(zone: &Zone<'_>, rng: &mut Rng) -> (Vec<Record>, Vec<
     let mut servers = lookup::candidates(
         zone.snapshot,
         zone.config,
-        (SERVERS_SERVICE, Route::Direct),
+        SERVERS_SERVICE,
+        Route::Direct,
         TagAndPort::default(),
     );
     rng.shuffle(&mut servers);

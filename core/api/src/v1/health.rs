@@ -262,7 +262,7 @@ fn instances(
     let needs_rules = passing || selection.preferred_zone.is_some();
     let wants = |it| cx.snapshot.health_of(it).is_some_and(|it| is_selected(&it));
     let lookup = needs_rules
-        .then(|| ServiceLookup::new(cx.snapshot, (service, selection.route), passing, wants));
+        .then(|| ServiceLookup::new(cx.snapshot, service, selection.route, passing, wants));
     let is_listed = |it: &HealthInstance<'_>| {
         !passing || is_passing(it) || lookup.is_some_and(|rules| rules.judge_checks(it).is_usable())
     };

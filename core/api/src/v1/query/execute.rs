@@ -150,7 +150,7 @@ impl Execution {
             return Box::new(all.map(|(it, placement)| (instance_of(&it), placement)));
         }
         let wants = wants(rules);
-        let lookup = ServiceLookup::new(rows, (service, Route::Direct), rules.only_passing, |it| {
+        let lookup = ServiceLookup::new(rows, service, Route::Direct, rules.only_passing, |it| {
             wants(it.node, it.service)
         });
         let drawn = lookup.draw(service, None, order, self.seed, move |(it, status)| {

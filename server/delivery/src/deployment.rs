@@ -138,10 +138,9 @@ impl Deployment {
     ) -> Result<Self, String> {
         let applications = || before.iter().filter(|it| matches!(it.0, Subject::Application(_)));
         if applications().flat_map(|it| &it.1).all(|it| it.reads == Reads::Nothing)
-            && let Some((subject, _)) =
+            && let Some((Subject::Application(name), _)) =
                 applications().find(|it| it.1.iter().any(|it| it.session.is_some()))
         {
-            let name = subject.name();
             return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
         }
         if has_old_keys {
@@ -150,16 +149,15 @@ impl Deployment {
         }
         let allows_idle =
             allows_idle && before.iter().flat_map(|it| &it.1).any(|it| it.session.is_some());
-        let (mut groups, mut idle) = (Vec::new(), Vec::new());
+        let (mut groups, mut idle, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (subject, statuses) in before {
-            let mut own = policy;
-            if allows_idle && statuses.is_empty() {
-                own.instances_min = 0;
-                idle.push(subject.name().to_owned());
-            }
-            groups.push(Group::new(subject, &statuses, own));
+            let is_idle = allows_idle && statuses.is_empty();
+            let instances_min = if is_idle { 0 } else { policy.instances_min };
+            let mut group = Group::new(subject, &statuses, Policy { instances_min, ..policy });
+            idle.extend(is_idle.then(|| group.name().to_owned()));
+            warnings.append(&mut group.warnings);
+            groups.push(group);
         }
-        let mut warnings: Vec<_> = groups.iter_mut().flat_map(Group::take_warnings).collect();
         if NAMED_MAX < warnings.len() {
             let more = warnings.drain(NAMED_MAX..).count();
             warnings.push(format!("{more} more applications or services have such a warning"));
@@ -231,9 +229,8 @@ impl Deployment {
         }
         let failures: Vec<_> = self.groups.iter().filter_map(|it| it.failure.as_deref()).collect();
         if failures.is_empty() {
-            return Some(Verdict::Passed {
-                unhealthy: self.groups.iter().map(Group::unhealthy).sum(),
-            });
+            let unhealthy = self.groups.iter().map(|it| it.unhealthy).sum();
+            return Some(Verdict::Passed { unhealthy });
         }
         let others = if self.watched().any(Group::is_concerned) {
             ". The other instances are well"
@@ -269,7 +266,7 @@ impl Deployment {
 
     /// What the user should know, since the last call.
     pub fn take_warnings(&mut self) -> Vec<String> {
-        let of_groups = self.groups.iter_mut().flat_map(Group::take_warnings);
+        let of_groups = self.groups.iter_mut().flat_map(|it| it.warnings.drain(..));
         self.warnings.drain(..).chain(of_groups).collect()
     }
 

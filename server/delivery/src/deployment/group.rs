@@ -105,7 +105,7 @@ pub(super) struct Group {
     /// How many others run, and do not count.
     others: usize,
     /// How many instances of a service fail their checks.
-    unhealthy: usize,
+    pub(super) unhealthy: usize,
     /// The instances that are gone and not replaced, each with the time. The oldest is first.
     missing: VecDeque<(String, Duration)>,
     /// Whether an instance has gone after it had begun to use the keys. Its successors may die before they can say so.
@@ -114,14 +114,7 @@ pub(super) struct Group {
     has_soaked: bool,
     /// Why it has failed without a rollback. It is no longer watched then.
     pub(super) failure: Option<String>,
-    warnings: Vec<String>,
-}
-
-impl Subject {
-    pub(super) fn name(&self) -> &str {
-        let (Self::Application(name) | Self::Service(name)) = self;
-        name
-    }
+    pub(super) warnings: Vec<String>,
 }
 
 impl Group {
@@ -268,18 +261,10 @@ impl Group {
                 self.unfinished.insert(id.clone(), None);
             }
         }
-        match condition {
-            Condition::Crashed(_) if !is_known => {}
-            Condition::Failed(why) | Condition::Crashed(why) => {
-                return Some(format!("{id} has failed: {why}"));
-            }
-            Condition::Unhealthy(_) => self.unhealthy += 1,
-            Condition::Well
-            | Condition::Unfinished
-            | Condition::Waiting(_)
-            | Condition::Stopped => {}
-        }
-        None
+        self.unhealthy += usize::from(matches!(condition, Condition::Unhealthy(_)));
+        let (Condition::Failed(why) | Condition::Crashed(why)) = condition else { return None };
+        let is_earlier_crash = !is_known && matches!(condition, Condition::Crashed(_));
+        (!is_earlier_crash).then(|| format!("{id} has failed: {why}"))
     }
 
     fn on_gone(
@@ -342,10 +327,6 @@ impl Group {
         self.is_soaking() && self.has_soaked
     }
 
-    pub(super) const fn unhealthy(&self) -> usize {
-        self.unhealthy
-    }
-
     pub(super) fn progress(&self) -> String {
         let total = self.wanted.max(self.present.len() + self.unhealthy);
         let word = match self.subject {
@@ -364,11 +345,8 @@ impl Group {
         self.present.len() - self.unfinished.len()
     }
 
-    pub(super) fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.warnings)
-    }
-
     pub(super) fn name(&self) -> &str {
-        self.subject.name()
+        let (Subject::Application(name) | Subject::Service(name)) = &self.subject;
+        name
     }
 }

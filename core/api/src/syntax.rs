@@ -55,8 +55,10 @@ pub fn check(key: &str, value: &[u8], previous: Option<&[u8]>) -> Result<(), Str
 /// Whether a value is TOML only after its program has replaced something like `${SIZE}` or `{{ range }}`.
 #[doc(hidden)]
 pub fn is_toml_with_placeholders(key: &str, value: &[u8]) -> bool {
-    let has_placeholder =
-        |text: String| ["${", "{{", "{%", "<%"].iter().any(|it| text.contains(it));
+    let has_placeholder = |text: String| {
+        let mut lines = text.lines().filter(|it| !it.trim_start().starts_with('#'));
+        lines.any(|line| ["${", "{{", "{%", "<%"].iter().any(|it| line.contains(it)))
+    };
     !is_flag(key)
         && Format::of_name(key) == Some(Format::Toml)
         && Format::Toml.text(value).is_ok_and(has_placeholder)

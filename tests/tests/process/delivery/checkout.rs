@@ -163,6 +163,6 @@ fn keys_that_an_exclusion_spares_are_named_and_toml_may_have_placeholders() {
     shop.place.write("d/app.yml", "pool: 1\nmotd: hello\n");
     let log = apply().ends(0, "No changes, 1 spared");
     assert!(log.contains("-exclude keeps these from being pruned: app/app/debug"), "{log}");
-    shop.place.write("d/job.toml", "size = \n");
+    shop.place.write("d/job.toml", "# See ${HOME}.\nsize = \n");
     apply().ends(1, "Error! d/job.toml: Not TOML");
 }

@@ -57,7 +57,7 @@ pub struct Policy {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Exemptions {
-    /// A subject may have no instance, as long as one of another subject runs.
+    /// A subject may have no instance, as long as one of another subject runs and reads the changes.
     pub allows_idle: bool,
     /// This run has no changes, and the keys are older than a verification takes.
     pub has_old_keys: bool,
@@ -147,8 +147,9 @@ impl Deployment {
             // No failure counts as one of a run that was killed.
             policy.unchanged_since = Some(u64::MAX);
         }
-        let allows_idle =
-            allows_idle && before.iter().flat_map(|it| &it.1).any(|it| it.session.is_some());
+        let least = policy.unchanged_since.map_or(Reads::Changes, |_| Reads::Unchanged);
+        let mut all = before.iter().flat_map(|it| &it.1);
+        let allows_idle = allows_idle && all.any(|it| it.session.is_some() && least <= it.reads);
         let (mut groups, mut idle, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (subject, statuses) in before {
             let is_idle = allows_idle && statuses.is_empty();

@@ -217,12 +217,7 @@ impl Group {
                 self.on_gone(id, &session, last_report, now);
             }
         }
-        // In a rolling restart, the count stays lower while different instances are missing. One with a new id replaces
-        // the one that has been missing longest, or one that was told to stop.
-        let usual = self.earlier.iter().filter(|it| self.known.contains_key(*it)).count();
-        self.wanted = self.wanted.max(usual.min(self.present.len()));
-        let lacking = self.wanted.saturating_sub(self.present.len());
-        self.missing.drain(..self.missing.len().saturating_sub(lacking));
+        self.replace(statuses, now);
 
         let (grace, has_failed) = (self.policy.timing.grace, !causes.is_empty());
         if let Some((id, _)) = self.missing.front().filter(|it| it.1 + grace <= now) {
@@ -240,6 +235,24 @@ impl Group {
         }
         let is_of_changes = self.has_changes() && (has_failed || self.has_lost_any);
         causes.into_iter().next().map(|cause| Fault { cause, is_of_changes })
+    }
+
+    /// A new instance replaces the one that has been missing longest, or one that was told to stop. Then it must be well.
+    fn replace(&mut self, statuses: &[InstanceStatus], now: Duration) {
+        let is_new = |id| self.known.contains_key(id) || !self.earlier.contains(id);
+        let unhealthy =
+            statuses.iter().filter(|it| matches!(it.condition, Condition::Unhealthy(_)));
+        let successors: Vec<_> = unhealthy.map(|it| &it.id).filter(|it| is_new(*it)).collect();
+        let usual = self.earlier.iter().filter(|it| self.known.contains_key(*it)).count();
+        self.wanted = self.wanted.max(usual.min(self.present.len() + successors.len()));
+        let lacking = self.wanted.saturating_sub(self.present.len());
+        self.missing.drain(..self.missing.len().saturating_sub(lacking));
+        for id in successors {
+            if self.missing.len() < lacking && self.missing.iter().all(|it| it.0 != *id) {
+                self.missing.push_back((id.clone(), now));
+                self.has_lost_any = true;
+            }
+        }
     }
 
     /// Returns the failure of the instance.
@@ -307,8 +320,10 @@ impl Group {
     /// Its fault when the time is up.
     pub(super) fn lateness(&self) -> Fault {
         let cause = self.obstacle().unwrap_or_else(|| "instances keep ending".to_owned());
-        let is_of_changes =
-            self.has_changes() && (self.has_lost_any || !self.unfinished.is_empty());
+        // A supervisor may have stopped each instance for what the keys do to it.
+        let has_lost_all = self.present.is_empty() && self.known.values().any(|it| *it);
+        let is_of_changes = self.has_changes()
+            && (self.has_lost_any || has_lost_all || !self.unfinished.is_empty());
         Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }
     }
 

@@ -143,7 +143,8 @@ impl Apply {
             return Ok(());
         }
         let all_keys = source.keys.keys().map(|it| format!("{folder}{it}")).collect();
-        let watch = Watch::begin(&self.verification, api, all_keys, &changes, written_at, terminal);
+        let watch =
+            Watch::begin(&self.verification, api, folder, all_keys, &changes, written_at, terminal);
         let watch = watch.await.map_err(|it| refused(&[it]))?;
 
         let mut writer = Writer::new(api, folder, self.in_parts);

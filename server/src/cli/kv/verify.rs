@@ -106,6 +106,7 @@ impl Watch {
     pub(super) async fn begin(
         options: &Options,
         api: &ApiClient,
+        folder: &str,
         all_keys: BTreeSet<String>,
         changes: &[Change],
         written_at: u64,
@@ -131,7 +132,7 @@ impl Watch {
         let exemptions = Exemptions {
             allows_idle: options.instances.is_none(),
             has_old_keys: changes.is_empty()
-                && age_of(api, written_at).await.is_some_and(|it| duration <= it),
+                && age_of(api, folder).await.is_some_and(|it| duration <= it),
         };
         let deployment =
             Deployment::with_exemptions(policy, exemptions, subjects.zip(groups).collect())?;
@@ -191,8 +192,10 @@ impl Watch {
     }
 }
 
-/// How long ago the servers have committed this index, by the clock of this machine. Earlier releases do not say.
-async fn age_of(api: &ApiClient, index: u64) -> Option<Duration> {
+/// How long ago a key of the folder was last written or deleted, by the clock of this machine. Earlier releases do not say.
+async fn age_of(api: &ApiClient, folder: &str) -> Option<Duration> {
+    let listing = BlockingQuery::new(api, &path(folder), &[("keys", "")]).next().await;
+    let index = listing.ok()?.index?;
     let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
     let answer: Value = reply.and_then(|it| it.json()).ok()?;
     let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;

@@ -272,6 +272,25 @@ fn dead_registrations_and_an_idle_service_do_not_prevent_a_rollback() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn an_instance_that_fails_after_its_maintenance_causes_a_rollback() {
+    let shop = Shop::start();
+    for id in 1..=3 {
+        shop.set_health(id, "passing");
+    }
+    let bad = shop.deploy("2O", "-service=web -grace=1s");
+    bad.expect("watching");
+    let id = "_service_maintenance:web1";
+    let check = format!(r#"{{"CheckID":"{id}","ServiceID":"web1","Status":"critical"}}"#);
+    let node = format!(r#"{{"Node":"m","Address":"127.0.0.1","Check":{check}}}"#);
+    shop.all.client.put("/v1/catalog/register", node);
+    bad.expect("2 of 2 passing");
+    shop.set_health(1, "critical");
+    shop.all.client.put("/v1/catalog/deregister", format!(r#"{{"Node":"m","CheckID":"{id}"}}"#));
+    bad.ends(2, "The changes are rolled back");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_good_change_passes_while_instances_stop_and_start() {
     let shop = Shop::start();
     let [first, second, _third] = shop.start_instances("");
@@ -305,6 +324,9 @@ fn a_run_without_changes_does_not_watch_old_keys_or_count_a_dead_registration() 
         let mut run = shop.deploy("20", "-service=web -soak=3s -grace=0s");
         run.wait() == Some(0) && !run.log().contains("watching")
     });
+    shop.all.client.put("/v1/kv/shop/extra", "1");
+    shop.deploy("20", "-prune").ends(0, "1 to delete");
+    shop.deploy("20", "-service=web -soak=3s").ends(0, "watching");
 }
 
 #[test]

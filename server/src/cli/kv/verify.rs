@@ -127,13 +127,17 @@ impl Watch {
         let groups = observer.groups(true).await.map_err(|it| it.to_string())?;
         let applications = options.verify.iter().cloned().map(Subject::Application);
         let subjects = applications.chain(options.service.iter().cloned().map(Subject::Service));
-        let policy = options.policy(changes.is_empty().then_some(written_at));
-        let duration = policy.timing.soak + policy.report_expiry;
-        let exemptions = Exemptions {
-            allows_idle: options.instances.is_none(),
-            has_old_keys: changes.is_empty()
-                && age_of(api, folder).await.is_some_and(|it| duration <= it),
+        let unchanged_since = match changes {
+            [] => Some(last_change(api, folder).await.map_err(|it| it.to_string())?),
+            _ => None,
         };
+        let policy = options.policy(unchanged_since);
+        let duration = policy.timing.soak + policy.report_expiry;
+        let mut exemptions =
+            Exemptions { allows_idle: options.instances.is_none(), has_old_keys: false };
+        if let Some(index) = unchanged_since {
+            exemptions.has_old_keys = age_of(api, index).await.is_some_and(|it| duration <= it);
+        }
         let deployment =
             Deployment::with_exemptions(policy, exemptions, subjects.zip(groups).collect())?;
         let signals = (!options.is_off()).then(|| Signals::new([])).transpose();
@@ -192,10 +196,14 @@ impl Watch {
     }
 }
 
-/// How long ago a key of the folder was last written or deleted, by the clock of this machine. Earlier releases do not say.
-async fn age_of(api: &ApiClient, folder: &str) -> Option<Duration> {
+/// The index at which a key of the folder was last written or deleted.
+async fn last_change(api: &ApiClient, folder: &str) -> Result<u64, Failure> {
     let listing = BlockingQuery::new(api, &path(folder), &[("keys", "")]).next().await;
-    let index = listing.ok()?.index?;
+    Ok(listing.map_err(|it| reading("the keys", it.into()))?.index.unwrap_or_default())
+}
+
+/// How long ago the servers have committed this index, by the clock of this machine. Earlier releases do not say.
+async fn age_of(api: &ApiClient, index: u64) -> Option<Duration> {
     let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
     let answer: Value = reply.and_then(|it| it.json()).ok()?;
     let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;

@@ -294,6 +294,11 @@ impl Home {
     }
 
     fn store(&mut self, cx: &mut Cx, local: &mut LocalSync, stored: Stored) {
+        debug_assert!(
+            stored.generation.is_none_or(|it| Some(it.origin) == stored.origin),
+            "the generation is one of another cluster"
+        );
+        debug_assert_eq!(stored.origin, cx.origin, "the files would name another cluster");
         if stored != self.stored {
             let both = stored.texts().into_iter().zip(self.stored.texts());
             local.save(cx.now(), both.filter(|(new, old)| new != old).map(|it| it.0).collect());

@@ -143,6 +143,7 @@ impl RecoveryFollower {
 
     /// Begins a round. A server answers this call only while it has a leader, or has had one a moment ago.
     pub(super) fn ask(&mut self, cx: &mut Cx, servers: BTreeSet<SocketAddr>) {
+        debug_assert!(self.round.is_none(), "the replies of two rounds would mix");
         self.round_at = None;
         if servers.is_empty() {
             return;

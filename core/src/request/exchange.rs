@@ -199,7 +199,13 @@ impl<'a> Exchange<'a> {
     ///
     /// If the last action has not been reported, or was the response.
     pub fn poll(&mut self) -> Action {
-        self.actions.pop_front().expect("each input leads to an action")
+        let action = self.actions.pop_front().expect("each input leads to an action");
+        debug_assert_eq!(
+            action.ends_step(),
+            self.actions.is_empty(),
+            "each input leads to one action that needs another input, and that is the last"
+        );
+        action
     }
 
     /// The request, unless it is a prepared query from another datacenter.
@@ -237,6 +243,7 @@ impl<'a> Exchange<'a> {
 
     /// Authorizes and plans the request, and answers it if the view can. `new_id` returns unpredictable ids.
     pub fn evaluate(&mut self, snapshot: &AgentSnapshot<'_>, new_id: &mut dyn FnMut() -> Uuid) {
+        debug_assert!(self.actions.is_empty(), "an evaluation comes before its action");
         let step = self.step(snapshot, new_id);
         self.actions.extend(self.attempt.tolerated.take().map(Action::Tolerate));
         match step {
@@ -252,6 +259,8 @@ impl<'a> Exchange<'a> {
 
     /// The task has ended.
     pub fn on_reply(&mut self, result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
+        debug_assert!(self.actions.is_empty(), "a reply comes before its task");
+        debug_assert_ne!(self.source, Source::View, "a reply has no task");
         let answer = match result {
             result if self.source == Source::Store => return self.on_own_health(result, snapshot),
             Ok(Reply::Restart(reason)) => {
@@ -433,8 +442,19 @@ impl Requester {
     }
 }
 
+impl Action {
+    /// Whether the exchange has no further action until the shell reports the result of this one.
+    const fn ends_step(&self) -> bool {
+        matches!(
+            self,
+            Self::Evaluate { .. } | Self::Execute(_) | Self::Hold { .. } | Self::Respond(_)
+        )
+    }
+}
+
 impl Task {
     fn new(step: Step) -> Box<Self> {
+        debug_assert!(!matches!(step, Step::Done(_)), "an answer is no task");
         Box::new(Self { step, claim: None, is_sheddable: false, wait_max: None, tracking: None })
     }
 }

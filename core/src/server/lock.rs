@@ -185,6 +185,8 @@ impl LockWaits {
                 self.timers.insert((wait.wake_at, id));
             }
         }
+        debug_assert_eq!(self.by_session.len(), self.waits.len(), "the index by session is wrong");
+        debug_assert_eq!(self.timers.len(), self.waits.len(), "a request has not one timer");
         any
     }
 

@@ -107,6 +107,7 @@ impl OwnWrites {
             self.lanes.push((ratchet(&mut self.entropy.0), None));
             self.lanes.len() - 1
         });
+        debug_assert!(self.lanes[at].1.is_none(), "a lane has two writes at once");
         let tracking = self.next_attempt(at, &original, began);
         self.lanes[at].1 = Some(Box::new(OwnWrite {
             client,
@@ -120,6 +121,7 @@ impl OwnWrites {
             wake_at: Instant::NEVER,
         }));
         self.positions.insert(client, at);
+        self.check_invariants();
         tracking.attach(call)
     }
 
@@ -156,6 +158,7 @@ impl OwnWrites {
         let Some(at) = self.positions.get(id).copied() else { return Some(id) };
         let write = self.lanes[at].1.as_mut().expect("a position belongs to a write");
         let client = write.client;
+        debug_assert!(id == client || write.call == Some(id), "an earlier call has a position");
         let Some(pause) = write.on_result(wall, result) else {
             self.remove(client);
             return Some(client);
@@ -187,6 +190,7 @@ impl OwnWrites {
             Next::Execute(self.last_call, write.next_call())
         };
         self.lanes[at].1 = Some(write);
+        self.check_invariants();
         Some(next)
     }
 
@@ -225,6 +229,15 @@ impl OwnWrites {
     /// Whether a write has needed more than one call, and has no result yet.
     pub(crate) fn is_recovering(&self) -> bool {
         !self.timers.is_empty()
+    }
+
+    fn check_invariants(&self) {
+        let writes = self.lanes.len() - self.free.len();
+        debug_assert!(self.timers.len() <= writes, "a timer has no write");
+        debug_assert!(
+            (writes..=2 * writes).contains(&self.positions.len()),
+            "the positions do not fit the writes"
+        );
     }
 }
 
@@ -270,6 +283,7 @@ impl OwnWrite {
 
     fn next_call(&self) -> Call {
         let is_inquiry = self.doubt.is_some();
+        debug_assert!(self.tracking.is_some() || !is_inquiry, "an inquiry would repeat its write");
         let call = match &self.original {
             Original::Write(it) if is_inquiry => inquiry::entry(it.answer, it.pretty),
             Original::Write(it) => Call::Write(it.clone()),

@@ -143,6 +143,7 @@ impl Receipts {
     /// Begins the next receipt of a lane.
     fn replace(&mut self, mark: Mark, index: Index, time: LeaderTime) -> &mut Receipt {
         let receipt = self.lanes.entry(mark.lane).or_default();
+        debug_assert!(receipt.number <= mark.number || bug!(X01), "the number of a lane falls");
         self.long_len -= receipt.drop_long_outcomes();
         receipt.outcomes.clear();
         (receipt.number, receipt.index, receipt.time) = (mark.number, index, time);
@@ -175,10 +176,12 @@ impl Receipts {
                 self.long_len -= oldest.drop_long_outcomes();
             }
         }
+        debug_assert!(self.lanes.len() <= LANES_MAX && self.long_len <= LONG_LEN_MAX);
     }
 
     /// The records for a snapshot.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+        debug_assert_eq!(self.long_len, self.lanes.values().map(Receipt::long_len).sum::<usize>());
         let until = Some(self.incomplete_until).filter(|it| *it != LeaderTime(0));
         let lanes = self.lanes.iter().map(|(lane, it)| Record::Lane(*lane, it.clone()));
         lanes.chain(until.map(Record::IncompleteUntil))

@@ -265,6 +265,9 @@ impl table::Table for Table {
         let table = &state.session;
         let has_ttl = |it: &SessionId| table.rows.get(it).is_some_and(|it| it.lifetime().is_some());
         let indexed = |(id, at): (&SessionId, &LeaderTime)| table.by_due.contains_key(&(*at, *id));
+        let has_checks = |session: &Session| {
+            session.checks().all(|it| table.by_check.contains_key(&(it, session.id)))
+        };
         let broken = [
             (
                 table.rows.values().any(|it| it.create == Index(0) || state.index < it.create),
@@ -274,6 +277,11 @@ impl table::Table for Table {
                 table.by_node.len() != table.rows.len()
                     || table.by_node.iter().any(|((_, id), ())| !table.rows.contains_key(id)),
                 "the index of sessions by node is wrong",
+            ),
+            (
+                !table.rows.values().all(|it| has_checks(it))
+                    || table.by_check.iter().any(|((_, id), ())| !table.rows.contains_key(id)),
+                "the index of sessions by check is wrong",
             ),
             (
                 !table.countdowns.iter().all(|(id, _)| has_ttl(id)),
@@ -369,7 +377,8 @@ impl Table {
 
     fn end_countdown(&mut self, id: &SessionId) {
         if let Some(due) = self.countdowns.remove(id) {
-            self.by_due.remove(&(due, *id));
+            let indexed = self.by_due.remove(&(due, *id));
+            debug_assert!(indexed.is_some(), "a countdown is not in its index");
         }
     }
 }
@@ -403,7 +412,8 @@ fn create(tx: &mut Tx<'_>, session: &Session) -> Outcome {
 fn end(tx: &mut Tx<'_>, id: SessionId) {
     let table = &mut tx.state.session;
     let Some(session) = table.rows.remove(&id) else { return };
-    table.by_node.remove(&(fold(&session.node), id));
+    let indexed = table.by_node.remove(&(fold(&session.node), id));
+    debug_assert!(indexed.is_some(), "a session is not in the index of its node");
     session.checks().for_each(|it| _ = table.by_check.remove(&(it, id)));
     table.end_countdown(&id);
     if !bug!(K05) {

@@ -146,6 +146,7 @@ impl Expiry {
         let late_at = now + late_after;
         self.renewals.insert(id, Renewal { at: now, late_at, logged });
         self.late.insert((late_at, id));
+        debug_assert_eq!(self.late.len(), self.renewals.len(), "a renewal has not one timer");
     }
 
     fn forget(&mut self, id: SessionId) {

@@ -108,6 +108,27 @@ impl Attempt {
 
 impl<A: Answers> Arrival<'_, A> {
     /// Takes the first step while access control is on.
+    ///
+    /// The first row that fits decides. To *confirm* is to start again with a state that the leader has confirmed, or at a
+    /// client agent with the caller that a server has described. The [authority](Authority) says who decides about the plan.
+    ///
+    /// | Authority | Case | Step |
+    /// | --- | --- | --- |
+    /// | any | the leader has refused the write | confirm, then explain the refusal or go on below |
+    /// | the agent, or a server in an outage | the recovery token | judge with its rules |
+    /// | the agent | the caller is provisional, and the plan is not for outages | fail: no leader |
+    /// | the agent | a client agent does not know the caller | confirm |
+    /// | the agent | an unconfirmed server may have missed a revocation, and must deny then | confirm |
+    /// | not the agent | this is a client agent | answer from a view, or forward |
+    /// | none | | judge |
+    /// | any | the token is unknown, and the state is not confirmed | confirm |
+    /// | the recipient | only the permissive mode accepts the token, and the state is not confirmed | confirm |
+    /// | the recipient | | pass on |
+    /// | the agent or a server | the token is unknown | fail: unknown token |
+    /// | the agent or a server | | judge |
+    ///
+    /// To *judge* is to compare the plan with the caller's rules. A refusal is confirmed first, unless the plan is for this
+    /// agent alone and there is no leader. So is a permitted plan whose permissions no later step checks again.
     pub(super) fn authorize(
         &self,
         request: &Request<'_>,

@@ -1,9 +1,10 @@
 //! The local views of client agents. VW-1: a view answers as the committed state at its index does, and has missed
-//! no change up to the index that a server has confirmed. VW-2: these indexes never go back. VW-4: without a leader,
-//! an agent keeps its views with rows, and what it adds to them never takes away all usable instances of other nodes.
+//! no change up to the index that a server has confirmed. VW-2: these indexes do not go back, except once that of the
+//! state in a view from the saved cache. VW-4: without a leader, an agent keeps its views with rows, and what it adds to
+//! them never takes away all usable instances of other nodes.
 //! VW-5: while it reaches no server, it answers each DNS question for such a view with the usable instances of the view.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_api::coordinate::Coordinates;
 use tribune_api::plan::{Context, Query, Selection};
@@ -28,6 +29,8 @@ pub(crate) struct SeenViews {
     /// The greatest index to which a failure has raised the view of a service at a host. Responses outlive a crash, so
     /// it does too.
     raised: BTreeMap<(usize, Subject), Index>,
+    /// The hosts that have started with a saved cache, until their views are first checked.
+    restoring: BTreeSet<usize>,
     /// Whether a server may hold a lease although another one leads, and so may declare that indexes are lost.
     drift_exceeded: bool,
 }
@@ -56,6 +59,7 @@ impl SeenViews {
             through: BTreeMap::new(),
             confirmed: BTreeMap::new(),
             raised: BTreeMap::new(),
+            restoring: BTreeSet::new(),
             drift_exceeded,
         }
     }
@@ -82,6 +86,11 @@ impl SeenViews {
         self.through.retain(|other, _| host.is_some_and(|it| it != *other));
     }
 
+    /// A client agent starts with a saved cache.
+    pub(crate) fn on_restore(&mut self, host: usize) {
+        self.restoring.insert(host);
+    }
+
     /// Checks the views of a host. `state` returns the committed state with an index.
     pub(crate) fn check<'a>(
         &mut self,
@@ -89,7 +98,7 @@ impl SeenViews {
         views: &LocalViews,
         state: impl Fn(Index) -> Option<&'a Snapshot>,
     ) -> Result<(), Broken> {
-        let has_just_started = !self.through.contains_key(&host) && !views.has_leader();
+        let is_from_cache = self.restoring.remove(&host) && !views.has_leader();
         let through = views.through();
         if through != Index(0) || views.iter().next().is_none() {
             self.confirmed.insert(host, through);
@@ -109,7 +118,7 @@ impl SeenViews {
             let key = (token, subject.clone());
             let before = earlier.remove(&key).unwrap_or_default();
             let (at, version) = (rows.index(), subject.version(rows));
-            let is_restored = has_just_started || before.is_restored && at == before.at;
+            let is_restored = is_from_cache || before.is_restored && at == before.at;
             let now = Seen { at, version, through, is_needed, is_restored };
             self.seen.entry(host).or_default().insert(key, now);
             if view.is_amended {

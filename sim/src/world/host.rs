@@ -293,6 +293,9 @@ impl World {
         restored.recover = disk.peers.as_ref().map(|it| {
             recovery::configuration(it, &restored.raft, host.id).expect("peers.json is valid")
         });
+        if disk.cache.is_some() {
+            oracle.local_views.on_restore(n);
+        }
         let mut file = disk.cache.as_deref().map(Cursor::new);
         let file = file.as_mut().map(|it| it as _);
         let cache = CacheSource { scope: CacheScope::All, age_max: saved_cache::AGE_MAX, file };

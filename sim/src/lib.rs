@@ -34,7 +34,6 @@ pub mod linearize;
 pub mod oracle;
 pub mod plan;
 pub mod pool;
-pub mod register;
 pub mod shrink;
 pub mod swarm;
 pub mod time;
@@ -44,4 +43,6 @@ pub mod workload;
 pub mod world;
 
 pub use client::Record;
+#[doc(hidden)]
+pub use compat::register;
 pub use tribune_golden::depth;

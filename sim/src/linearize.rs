@@ -2,8 +2,8 @@
 //! (1993) and Lowe's cache of visited states (2017).
 //!
 //! The oracle for keys needs no search. It takes the order of the log, and checks that this order
-//! explains the responses. The search relies only on what clients saw. It is used where that oracle
-//! itself could be wrong: on samples, and on histories of the real program.
+//! explains the responses. The search relies only on what clients saw. It checks a sample of the
+//! runs, because that oracle could be wrong itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ pub fn check(operations: &[Operation], steps_max: u64) -> Verdict {
 impl Call {
     /// Returns the register after this operation, or `None` if the operation is impossible in
     /// `state`.
-    pub(crate) fn apply(self, state: Option<u32>) -> Option<Option<u32>> {
+    fn apply(self, state: Option<u32>) -> Option<Option<u32>> {
         match self {
             Self::Write(value) => Some(value),
             Self::Read(value) => (value == state).then_some(state),

@@ -1,51 +1,36 @@
-//! Clients that read and write random keys, and record all operations.
+//! Clients that read, write and lock random keys, and record all operations.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value as Json, json};
 use tribune_base::rng::Rng;
-use tribune_sim::linearize::Call;
 use tribune_tests::agent::{Caller, Response};
 use tribune_tests::client::{Client, Failure};
 
 use crate::Clock;
+use crate::operation::{KEYS, Key, Operation, Outcome, Row, Step, Value};
 
-/// An operation of a client on one key.
-#[derive(Clone, Debug)]
-pub(crate) struct Record {
-    /// The number of the client.
-    pub(crate) client: u32,
-    /// The HTTP address of the agent.
-    pub(crate) http: SocketAddr,
-    /// The key.
-    pub(crate) key: String,
-    /// The request, as text.
-    pub(crate) request: String,
-    /// The time of the request.
-    pub(crate) invoked: Duration,
-    /// The time of the response or of the timeout.
-    pub(crate) returned: Duration,
-    /// The result of the operation.
-    pub(crate) outcome: Outcome,
+/// What clients have seen.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    /// The operations that must be linearizable.
+    pub(crate) operations: Vec<Operation>,
+    pub(crate) stale_reads: Vec<Operation>,
+    /// The requests that have had no effect, each with its error.
+    pub(crate) refusals: Vec<String>,
 }
 
-/// The result of an operation.
-#[derive(Clone, Debug)]
-pub(crate) enum Outcome {
-    /// The operation took effect, or the read returned this value.
-    Done(Call),
-    /// A stale read returned this value.
-    Stale(Option<u32>),
-    /// The operation may have taken effect, or may still do so.
-    Unknown(Call),
-    /// The operation had no effect, for this reason.
-    Refused(String),
+impl History {
+    pub(crate) fn append(&mut self, other: Self) {
+        self.operations.extend(other.operations);
+        self.stale_reads.extend(other.stale_reads);
+        self.refusals.extend(other.refusals);
+    }
 }
 
 /// The state that the clients of one history share.
@@ -53,11 +38,22 @@ pub(crate) struct Workload {
     seed: u64,
     clock: Clock,
     stopped: AtomicBool,
+    /// The session of each client. No fault ends it.
+    sessions: Vec<String>,
 }
 
 impl Workload {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, clock: Clock(Instant::now()), stopped: AtomicBool::new(false) }
+    pub(crate) fn new(seed: u64, clients: u32, agent: &Caller) -> Self {
+        let mut client = Client::of(agent, Duration::from_secs(60));
+        let mut sessions = Vec::new();
+        for _ in 0..clients {
+            let body = br#"{"TTL":"1h","LockDelay":"0s","NodeChecks":[]}"#;
+            let answer = client.call("PUT", "/v1/session/create", body).unwrap();
+            assert_eq!(answer.status, 200, "{}", answer.text());
+            let session: Json = serde_json::from_slice(&answer.body).unwrap();
+            sessions.push(session["ID"].as_str().unwrap().to_owned());
+        }
+        Self { seed, clock: Clock(Instant::now()), stopped: AtomicBool::new(false), sessions }
     }
 
     /// Stops all clients.
@@ -89,25 +85,22 @@ impl Workload {
         Ok(begun.elapsed())
     }
 
-    /// Reads all keys at all agents, with consistent reads at the first one and default reads at the
-    /// others.
-    pub(crate) fn read_all_keys(&self, agents: &[Caller], records: &[Record]) -> Vec<Record> {
-        let keys: BTreeSet<&String> = records.iter().map(|it| &it.key).collect();
-        let mut reads = Vec::new();
+    /// Reads all folders at all agents, with consistent reads at the first one and default reads at the others.
+    pub(crate) fn read_all_folders(&self, agents: &[Caller], history: &mut History) {
+        let folders: BTreeSet<_> = history.operations.iter().map(|it| it.folder).collect();
         for (position, agent) in (0..).zip(agents) {
-            let mut client = RecordingClient::new(FINAL_READER_ID + position, agent, self);
-            for key in &keys {
-                let mode = if position == 0 { "?consistent" } else { "" };
-                client.read(key, mode);
+            let mut client = RecordingClient::new(position, agent, self);
+            for folder in &folders {
+                client.folder = *folder;
+                client.read(None, if position == 0 { "consistent" } else { "" });
             }
-            reads.extend(client.records);
+            history.append(client.history);
         }
-        reads
     }
 }
 
 /// Runs one client until the history ends.
-pub(crate) fn run(id: u32, agent: &Caller, workload: &Workload) -> Vec<Record> {
+pub(crate) fn run(id: u32, agent: &Caller, workload: &Workload) -> History {
     let mut client = RecordingClient::new(id, agent, workload);
     // The time limit applies if the history panics before it stops the clients.
     while !workload.stopped.load(Ordering::SeqCst)
@@ -116,158 +109,217 @@ pub(crate) fn run(id: u32, agent: &Caller, workload: &Workload) -> Vec<Record> {
         client.run_operation();
         thread::sleep(client.rng.up_to(PAUSE_MAX));
     }
-    client.records
+    client.history
 }
 
 struct RecordingClient<'a> {
     id: u32,
     workload: &'a Workload,
-    http: SocketAddr,
+    agent: &'a Caller,
     client: Client,
     rng: Rng,
-    /// The value and the index that the client has last seen for each key.
-    last_seen: BTreeMap<String, (Option<u32>, u64)>,
-    records: Vec<Record>,
+    /// The folder of the current operation.
+    folder: u64,
+    /// The value that the client has last read in each key of that folder.
+    last_seen: [Option<Value>; KEYS],
+    /// The `ModifyIndex` of each value that it has read.
+    indexes: BTreeMap<Value, u64>,
+    /// The key that it has last tried to lock.
+    lock: Key,
     written: u32,
+    history: History,
 }
 
 impl<'a> RecordingClient<'a> {
-    fn new(id: u32, agent: &Caller, workload: &'a Workload) -> Self {
+    fn new(id: u32, agent: &'a Caller, workload: &'a Workload) -> Self {
         Self {
             id,
             workload,
-            http: agent.http,
+            agent,
             client: Client::of(agent, TIMEOUT),
             rng: Rng::stream(workload.seed, &format!("client {id}")),
-            last_seen: BTreeMap::new(),
-            records: Vec::new(),
+            folder: 0,
+            last_seen: [None; KEYS],
+            indexes: BTreeMap::new(),
+            lock: 0,
             written: 0,
+            history: History::default(),
         }
     }
 
     fn run_operation(&mut self) {
-        // Use new keys every two seconds, because the checker can only handle short histories per key.
-        let period = self.workload.clock.now().as_secs() / 2;
-        let key = format!("h/{period}/{}", self.rng.below(3));
-        let last_seen = self.last_seen.get(&key).copied();
-        match self.rng.below(20) {
-            0..6 => self.read(&key, ""),
-            6..9 => self.read(&key, "?consistent"),
-            9 => self.read(&key, "?stale"),
-            10..15 => {
-                let value = self.value();
-                self.write("PUT", &key, "", value, Call::Write(value), None);
+        // A new folder each second keeps the search short.
+        let folder = self.workload.clock.now().as_secs();
+        if std::mem::replace(&mut self.folder, folder) != folder {
+            self.last_seen = [None; KEYS];
+        }
+        let key = self.rng.below(KEYS as u64) as Key;
+        let other = (key + 1) % KEYS;
+        let (value, second) = (self.value(), self.value());
+        let cas = Step::Cas(self.last_seen[key], value);
+        match self.rng.below(24) {
+            0..4 => self.read(Some(key), ""),
+            4..6 => self.read(Some(key), "consistent"),
+            6..10 => self.read(None, ""),
+            10 => self.read(Some(key), "stale"),
+            11..13 => self.write(vec![(key, Step::Set(value))]),
+            13..15 => self.write(vec![(key, cas)]),
+            15 => {
+                self.write(vec![(key, self.last_seen[key].map_or(Step::Delete, Step::DeleteCas))])
             }
-            15..18 => {
-                let (from, index) = last_seen.unwrap_or((None, 0));
-                let value = self.value();
-                let (done, not) = (Call::Swap(from, value), Call::Differs(from));
-                self.write("PUT", &key, &format!("?cas={index}"), value, done, Some(not));
+            16 => self.write(vec![(key, Step::Delete)]),
+            17 | 18 => {
+                self.lock = key;
+                self.write(vec![(key, Step::Acquire(value))]);
             }
-            18 => self.write("DELETE", &key, "", None, Call::Write(None), None),
-            _ => {
-                let Some((Some(from), index)) = last_seen else { return };
-                let (done, not) = (Call::Remove(from), Call::Differs(Some(from)));
-                self.write("DELETE", &key, &format!("?cas={index}"), None, done, Some(not));
-            }
+            19 | 20 => self.write(vec![(self.lock, Step::Release(value))]),
+            21 => self.write(vec![(self.lock, Step::CheckSession), (key, Step::Set(value))]),
+            22 => self.write(vec![(other, Step::Set(second)), (key, cas)]),
+            _ => self.write(vec![(key, Step::Set(value)), (other, Step::Set(second))]),
         }
     }
 
-    /// Returns a value that no other operation writes.
-    fn value(&mut self) -> Option<u32> {
+    /// Returns a value that no other step writes.
+    fn value(&mut self) -> Value {
         self.written += 1;
-        Some(self.id * 1_000_000 + self.written)
+        self.id * 1_000_000 + self.written
     }
 
-    fn read(&mut self, key: &str, mode: &str) {
+    fn name(&self, key: Key) -> String {
+        format!("h/{}/{key}", self.folder)
+    }
+
+    /// Reads one key, or the whole folder.
+    fn read(&mut self, key: Option<Key>, mode: &str) {
+        let (keys, path) = match key {
+            Some(key) => (key..key + 1, format!("/v1/kv/{}?{mode}", self.name(key))),
+            None => (0..KEYS, format!("/v1/kv/h/{}/?recurse&{mode}", self.folder)),
+        };
         let invoked = self.workload.clock.now();
-        let answer = self.client.call("GET", &format!("/v1/kv/{key}{mode}"), b"");
-        let mut index = None;
-        let outcome = match answer {
-            Ok(answer) if answer.status == 404 || answer.status == 200 => {
-                let (value, at) = parse(&answer);
-                index = Some(at);
-                if mode == "?stale" {
-                    Outcome::Stale(value)
-                } else {
-                    self.last_seen.insert(key.to_owned(), (value, at));
-                    Outcome::Done(Call::Read(value))
-                }
-            }
-            Ok(answer) => Outcome::Refused(answer.text().to_owned()),
+        let rows: Vec<Json> = match self.client.call("GET", &path, b"") {
+            Ok(answer) if answer.status == 200 => serde_json::from_slice(&answer.body).unwrap(),
+            Ok(answer) if answer.status == 404 => Vec::new(),
+            Ok(answer) => return self.refuse(&path, answer.text()),
             Err(Failure::Unsent(error) | Failure::Unanswered(error)) => {
-                Outcome::Refused(error.to_string())
+                return self.refuse(&path, &error.to_string());
             }
         };
-        let request = match index {
-            Some(index) => format!("GET{mode} at {index}"),
-            None => format!("GET{mode}"),
-        };
-        self.record(key, request, invoked, outcome);
+        let mut steps = Vec::new();
+        for key in keys {
+            let name = self.name(key);
+            let row = rows.iter().find(|it| it["Key"] == *name).map(|it| self.parse(it));
+            self.last_seen[key] = row.map(|it| it.value);
+            steps.push((key, Step::Read(row)));
+        }
+        let operation = self.operation(invoked, steps, Outcome::Done);
+        if mode == "stale" {
+            self.history.stale_reads.push(operation);
+        } else {
+            self.history.operations.push(operation);
+        }
     }
 
-    fn write(
-        &mut self,
-        method: &str,
-        key: &str,
-        condition: &str,
-        value: Option<u32>,
-        done: Call,
-        not_done: Option<Call>,
-    ) {
-        let body = value.map(|it| it.to_string()).unwrap_or_default();
+    /// Takes a row of a response, and remembers its index.
+    fn parse(&mut self, row: &Json) -> Row {
+        let value = BASE64_STANDARD.decode(row["Value"].as_str().unwrap()).unwrap();
+        let value = str::from_utf8(&value).unwrap().parse().unwrap();
+        self.indexes.insert(value, row["ModifyIndex"].as_u64().unwrap());
+        let client_of = |id| self.workload.sessions.iter().position(|it| it == id).unwrap() as u32;
+        Row { value, holder: row["Session"].as_str().map(client_of) }
+    }
+
+    /// Sends one step as a request of its own, and several as a transaction.
+    fn write(&mut self, steps: Vec<(Key, Step)>) {
+        let (method, path, body) = match steps[..] {
+            [(key, step)] => self.request(key, step),
+            _ => ("PUT", "/v1/txn".to_owned(), self.transaction(&steps)),
+        };
         let invoked = self.workload.clock.now();
-        let path = format!("/v1/kv/{key}{condition}");
-        let outcome = match self.client.call(method, &path, body.as_bytes()) {
-            Ok(answer) if answer.status == 200 => match (answer.text(), not_done) {
-                ("true", _) => Outcome::Done(done),
-                ("false", Some(not_done)) => Outcome::Done(not_done),
-                (text, _) => panic!("{method} {path}: {text}"),
-            },
-            Ok(answer) if answer.text().contains("may still take effect") => Outcome::Unknown(done),
-            Ok(answer) => Outcome::Refused(answer.text().to_owned()),
-            Err(Failure::Unsent(error)) => Outcome::Refused(error.to_string()),
-            Err(Failure::Unanswered(_)) => Outcome::Unknown(done),
+        let outcome = match self.call(method, &path, &body) {
+            Ok(answer) if answer.status == 200 && answer.text() == "false" => Outcome::Unmet,
+            Ok(answer) if answer.status == 200 => Outcome::Done,
+            Ok(answer) if answer.status == 409 => Outcome::Unmet,
+            Ok(answer) if answer.text().contains("may still take effect") => Outcome::Unknown,
+            Ok(answer) => return self.refuse(&format!("{steps:?}"), answer.text()),
+            Err(Failure::Unsent(error)) => {
+                return self.refuse(&format!("{steps:?}"), &error.to_string());
+            }
+            Err(Failure::Unanswered(_)) => Outcome::Unknown,
         };
-        self.record(key, format!("{method}{condition} {body}"), invoked, outcome);
-    }
-
-    fn record(&mut self, key: &str, request: String, invoked: Duration, outcome: Outcome) {
-        let returned = self.workload.clock.now();
-        if matches!(outcome, Outcome::Refused(..) | Outcome::Unknown(_)) {
+        let operation = self.operation(invoked, steps, outcome);
+        self.history.operations.push(operation);
+        if outcome == Outcome::Unknown {
             thread::sleep(RETRY_PAUSE);
         }
-        let (client, http, key) = (self.id, self.http, key.to_owned());
-        self.records.push(Record { client, http, key, request, invoked, returned, outcome });
     }
-}
 
-/// Returns the value and the index in a response to a read.
-fn parse(answer: &Response) -> (Option<u32>, u64) {
-    if answer.status == 404 {
-        return (None, 0);
-    }
-    let rows: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
-    let value = BASE64_STANDARD.decode(rows[0]["Value"].as_str().unwrap()).unwrap();
-    let value = str::from_utf8(&value).unwrap().parse().unwrap();
-    (Some(value), rows[0]["ModifyIndex"].as_u64().unwrap())
-}
-
-impl fmt::Display for Record {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, http, key, request, invoked, returned, outcome } = self;
-        write!(f, "{invoked:>14?} {returned:>14?} c{client} {http} {key} {request}: {outcome}")
-    }
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Done(call) => write!(f, "{call:?}"),
-            Self::Stale(value) => write!(f, "{value:?}, or newer"),
-            Self::Unknown(call) => write!(f, "{call:?}, perhaps"),
-            Self::Refused(text) => write!(f, "no: {text}"),
+    /// Sends a write. Now and then, the client closes its connection unless the response comes at once.
+    fn call(&mut self, method: &str, path: &str, body: &str) -> Result<Response, Failure> {
+        if self.rng.chance(1, 30) {
+            let timeout = Duration::from_millis(1 << self.rng.below(6));
+            return Client::of(self.agent, timeout).call(method, path, body.as_bytes());
         }
+        self.client.call(method, path, body.as_bytes())
+    }
+
+    /// The method, the path and the body for a step.
+    fn request(&self, key: Key, step: Step) -> (&'static str, String, String) {
+        let session = &self.workload.sessions[self.id as usize];
+        let query = match step {
+            Step::Set(_) | Step::Delete => String::new(),
+            Step::Cas(from, _) => format!("cas={}", self.index_of(from)),
+            Step::DeleteCas(from) => format!("cas={}", self.index_of(Some(from))),
+            Step::Acquire(_) => format!("acquire={session}"),
+            Step::Release(_) => format!("release={session}"),
+            Step::Read(_) | Step::CheckSession => unreachable!("{step:?} is no write"),
+        };
+        let path = format!("/v1/kv/{}?{query}", self.name(key));
+        match written_value(step) {
+            Some(value) => ("PUT", path, value.to_string()),
+            None => ("DELETE", path, String::new()),
+        }
+    }
+
+    fn transaction(&self, steps: &[(Key, Step)]) -> String {
+        let mut operations = Vec::new();
+        for &(key, step) in steps {
+            let mut operation = if let Step::Cas(from, _) = step {
+                json!({"Verb": "cas", "Index": self.index_of(from)})
+            } else if let Step::Set(_) = step {
+                json!({"Verb": "set"})
+            } else {
+                json!({"Verb": "check-session", "Session": self.workload.sessions[self.id as usize]})
+            };
+            operation["Key"] = self.name(key).into();
+            if let Some(value) = written_value(step) {
+                operation["Value"] = BASE64_STANDARD.encode(value.to_string()).into();
+            }
+            operations.push(json!({"KV": operation}));
+        }
+        Json::from(operations).to_string()
+    }
+
+    fn index_of(&self, value: Option<Value>) -> u64 {
+        value.map_or(0, |it| self.indexes[&it])
+    }
+
+    fn operation(&self, invoked: Duration, steps: Vec<(Key, Step)>, outcome: Outcome) -> Operation {
+        let returned = self.workload.clock.now();
+        Operation { client: self.id, folder: self.folder, invoked, returned, steps, outcome }
+    }
+
+    fn refuse(&mut self, request: &str, error: &str) {
+        let (now, client, http) = (self.workload.clock.now(), self.id, self.agent.http);
+        self.history.refusals.push(format!("{now:>14?} c{client} {http} {request}: {error}"));
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// The value that a step gives its key.
+pub(crate) const fn written_value(step: Step) -> Option<Value> {
+    match step {
+        Step::Set(it) | Step::Cas(_, it) | Step::Acquire(it) | Step::Release(it) => Some(it),
+        Step::Read(_) | Step::Delete | Step::DeleteCas(_) | Step::CheckSession => None,
     }
 }
 
@@ -279,6 +331,3 @@ const PAUSE_MAX: Duration = Duration::from_millis(12);
 
 /// The pause after an operation that failed or has an unknown result.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-/// The first id of the clients that read all keys at the end.
-const FINAL_READER_ID: u32 = 100;

@@ -1,107 +1,175 @@
-//! Checks whether a history is linearizable.
+//! Judges a history. Porcupine searches for the order of its operations, in the program `tests/checker`.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use tribune_sim::linearize::{Call, Operation};
-use tribune_sim::register::{self, Violation};
-use tribune_sim::time::SimTime;
+use tribune_tests::agent::{root, target};
+use tribune_tests::child::clean_command;
 
-use crate::clients::{Outcome, Record};
+use crate::clients::{History, written_value};
+use crate::operation::{Operation, Outcome, Row, Step};
 
-/// Returns all violations in a history.
-pub(crate) fn check(records: &[Record]) -> Vec<String> {
-    let mut keys: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
-    for it in records {
-        keys.entry(&it.key).or_default().push(it);
-    }
-    let mut violations = Vec::new();
-    for (key, records) in keys {
-        violations.extend(impossible_order(key, &records));
-        violations.extend(unwritten_values(key, &records));
-    }
-    violations
+/// Returns all violations in a history. Its files are in `dir`.
+pub(crate) fn check(history: &History, dir: &Path) -> Vec<String> {
+    [impossible_orders(&history.operations, dir), unwritten_values(history)].concat()
 }
 
-/// Returns a violation if the operations on a key have no linearizable order.
-fn impossible_order(key: &str, records: &[&Record]) -> Option<String> {
-    let checked = records.iter().filter_map(|it| Some((*it, operation(it)?)));
-    let (records, operations): (Vec<_>, Vec<_>) = checked.unzip();
-    match register::check(&operations) {
-        Ok(()) => None,
-        Err(Violation::TooHard) => Some(format!("{key} takes too long to check")),
-        Err(Violation::Impossible(conflict)) => {
-            let lines: Vec<_> = conflict.into_iter().map(|it| records[it].to_string()).collect();
-            Some(format!("{key} is not linearizable:\n{}", lines.join("\n")))
-        }
-    }
+/// Returns a violation for each folder whose operations have no linearizable order.
+pub(crate) fn impossible_orders(operations: &[Operation], dir: &Path) -> Vec<String> {
+    let lines: Vec<_> = operations.iter().map(|it| serde_json::to_string(it).unwrap()).collect();
+    let file = dir.join("operations.jsonl");
+    fs::create_dir_all(dir).unwrap();
+    fs::write(&file, lines.join("\n")).unwrap();
+    let output = clean_command(&*CHECKER).arg(file).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.success(), text.is_empty(), "{output:?}");
+    text.lines().map(str::to_owned).collect()
 }
 
-fn operation(record: &Record) -> Option<Operation> {
-    let sim_time = |it: Duration| SimTime(it.as_nanos() as u64);
-    let (call, known) = match record.outcome {
-        Outcome::Done(call) => (call, true),
-        Outcome::Unknown(call) => (call, false),
-        Outcome::Stale(_) | Outcome::Refused(..) => return None,
-    };
-    let returned = known.then(|| sim_time(record.returned));
-    Some(Operation { invoked: sim_time(record.invoked), returned, call })
-}
+/// The path of the checker, which is built at the first use.
+static CHECKER: LazyLock<PathBuf> = LazyLock::new(|| {
+    let dir = target().join("checker");
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--quiet", "--locked", "--manifest-path=tests/checker/Cargo.toml"]);
+    assert!(build.arg("--target-dir").arg(&dir).current_dir(root()).status().unwrap().success());
+    dir.join("debug/checker")
+});
 
-/// Returns the reads of values that no write had requested before. This also covers stale reads.
-fn unwritten_values(key: &str, records: &[&Record]) -> Vec<String> {
+/// Returns the stale reads of values that no write had requested before.
+fn unwritten_values(history: &History) -> Vec<String> {
     let mut written = BTreeMap::new();
-    for it in records {
-        if let Outcome::Done(call) | Outcome::Unknown(call) = it.outcome
-            && let Call::Write(Some(value)) | Call::Swap(_, Some(value)) = call
-        {
-            written.insert(value, it.invoked);
+    for operation in history.operations.iter().filter(|it| it.outcome != Outcome::Unmet) {
+        for (key, step) in &operation.steps {
+            written.insert((operation.folder, *key, written_value(*step)), operation.invoked);
         }
     }
     let mut violations = Vec::new();
-    for it in records {
-        if let Outcome::Stale(Some(value)) | Outcome::Done(Call::Read(Some(value))) = it.outcome
-            && written.get(&value).is_none_or(|invoked| it.returned < *invoked)
-        {
-            violations.push(format!("{key} has a value that no client had written: {it}"));
+    for read in &history.stale_reads {
+        for (key, step) in &read.steps {
+            if let Step::Read(Some(Row { value, .. })) = *step
+                && written
+                    .get(&(read.folder, *key, Some(value)))
+                    .is_none_or(|it| read.returned < *it)
+            {
+                violations.push(format!("a value that no client had written: {read:?}"));
+            }
         }
     }
     violations
+}
+
+/// The first folder in which a read can be made to return an overwritten value, with that change.
+pub(crate) fn falsify(history: &History) -> Option<Vec<Operation>> {
+    let mut operations = history.operations.clone();
+    operations.sort_by_key(|it| it.invoked);
+    let set = |it: &Operation| match it.steps[0] {
+        (key, Step::Set(value)) if it.outcome == Outcome::Done => Some((key, value)),
+        _ => None,
+    };
+    for first in operations.iter().filter(|it| set(it).is_some()) {
+        let (key, value) = set(first)?;
+        let follows = |it: &Operation, earlier: &Operation| {
+            it.folder == first.folder && it.steps[0].0 == key && earlier.returned < it.invoked
+        };
+        let Some(second) = operations.iter().find(|it| follows(it, first) && set(it).is_some())
+        else {
+            continue;
+        };
+        let mut folder = operations.clone();
+        folder.retain(|it| it.folder == first.folder);
+        for read in folder.iter_mut().filter(|it| follows(it, second)) {
+            if let Step::Read(Some(row)) = &mut read.steps[0].1 {
+                row.value = value;
+                return Some(folder);
+            }
+        }
+    }
+    None
 }
 
 /// Returns the longest time between two acknowledged writes.
-pub(crate) fn longest_pause(records: &[Record]) -> Duration {
-    let wrote = |it: &&Record| {
-        matches!(it.outcome, Outcome::Done(Call::Write(_) | Call::Swap(..) | Call::Remove(_)))
-    };
-    let mut ends: Vec<_> = records.iter().filter(wrote).map(|it| it.returned).collect();
+pub(crate) fn longest_pause(history: &History) -> Duration {
+    let wrote =
+        |it: &&Operation| it.outcome == Outcome::Done && !matches!(it.steps[0].1, Step::Read(_));
+    let mut ends: Vec<_> = history.operations.iter().filter(wrote).map(|it| it.returned).collect();
     ends.sort();
     ends.windows(2).map(|it| it[1] - it[0]).max().unwrap_or_default()
 }
 
 /// The numbers of operations in a history, by result.
-pub(crate) struct Figures {
-    done: usize,
-    unknown: usize,
-    refused: usize,
+pub(crate) fn figures(history: &History) -> String {
+    let count = |outcome| history.operations.iter().filter(|it| it.outcome == outcome).count();
+    let [done, unmet, unknown] = [Outcome::Done, Outcome::Unmet, Outcome::Unknown].map(count);
+    format!("{done} done, {unmet} unmet, {unknown} unknown, {} refused", history.refusals.len())
 }
 
-impl Figures {
-    pub(crate) fn of(records: &[Record]) -> Self {
-        let count =
-            |which: fn(&Outcome) -> bool| records.iter().filter(|it| which(&it.outcome)).count();
-        Self {
-            done: count(|it| matches!(it, Outcome::Done(_) | Outcome::Stale(_))),
-            unknown: count(|it| matches!(it, Outcome::Unknown(_))),
-            refused: count(|it| matches!(it, Outcome::Refused(..))),
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_checker_accepts_only_what_a_single_server_could_answer() {
+    use Outcome::{Done, Unknown, Unmet};
+    use Step::{Acquire, Cas, CheckSession, Delete, Read, Release, Set};
+
+    let read = |value| Read(Some(Row { value, holder: None }));
+    let one = |client, step, outcome| (client, vec![(0, step)], outcome);
+    let both = |first, second, outcome| (1, vec![(0, first), (1, second)], outcome);
+    let cases = [
+        ("a write is seen", true, vec![one(1, Set(1), Done), one(2, read(1), Done)]),
+        ("a write is lost", false, vec![one(1, Set(1), Done), one(2, Read(None), Done)]),
+        (
+            "an abandoned write has no effect",
+            true,
+            vec![one(1, Set(1), Unknown), one(2, Read(None), Done)],
+        ),
+        (
+            "it takes effect late",
+            true,
+            vec![one(1, Set(1), Unknown), one(2, Set(2), Done), one(2, read(1), Done)],
+        ),
+        (
+            "it takes effect twice",
+            false,
+            vec![
+                one(1, Set(1), Unknown),
+                one(2, read(1), Done),
+                one(2, Set(2), Done),
+                one(2, read(1), Done),
+            ],
+        ),
+        (
+            "two creations succeed",
+            false,
+            vec![one(1, Cas(None, 1), Done), one(2, Cas(None, 2), Done)],
+        ),
+        ("a creation fails without a cause", false, vec![one(1, Cas(None, 1), Unmet)]),
+        ("a lock has two holders", false, vec![one(1, Acquire(1), Done), one(2, Acquire(2), Done)]),
+        (
+            "a lock is passed on",
+            true,
+            vec![one(1, Acquire(1), Done), one(1, Release(2), Done), one(2, Acquire(3), Done)],
+        ),
+        (
+            "a client writes under a lock that it has lost",
+            false,
+            vec![one(1, Acquire(1), Done), one(2, Delete, Done), both(CheckSession, Set(2), Done)],
+        ),
+        (
+            "half of a transaction is seen",
+            false,
+            vec![both(Set(1), Set(2), Unknown), both(read(1), Read(None), Done)],
+        ),
+    ];
+    for (name, is_linearizable, requests) in cases {
+        let mut operations = Vec::new();
+        for (second, (client, steps, outcome)) in (0..).zip(requests) {
+            let invoked = Duration::from_secs(second);
+            let returned = invoked + Duration::from_millis(1);
+            operations.push(Operation { client, folder: 0, invoked, returned, steps, outcome });
         }
-    }
-}
-
-impl fmt::Display for Figures {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { done, unknown, refused } = self;
-        write!(f, "{done} done, {unknown} unknown, {refused} refused")
+        let violations = impossible_orders(&operations, &crate::dir_of("checker"));
+        assert_eq!(violations.is_empty(), is_linearizable, "{name}: {violations:?}");
     }
 }

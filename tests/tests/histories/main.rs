@@ -1,5 +1,6 @@
-//! Tests of linearizability: clients use three servers and a client agent while faults occur. For each key, the
-//! recorded results must be those of a single register. `locks` has the histories of a lock.
+//! Tests of linearizability: clients use three servers and a client agent while faults occur. They read, write and
+//! lock several keys, also in transactions, and some give up. The recorded results must be those of a single server.
+//! `locks` has the histories of a lock with a queue, a TTL and a lock delay.
 //!
 //! The seed determines the operations and the faults. Their exact timing depends on the machine, so that a
 //! seed does not reproduce a run exactly. `TRIBUNE_HISTORIES` sets the number of histories, and
@@ -11,9 +12,12 @@ mod clients;
 mod judge;
 mod locks;
 mod nemesis;
+#[path = "../../checker/src/operation.rs"]
+mod operation;
 
 use std::env;
 use std::fs;
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,21 +26,21 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 use tribune_tests::network::Network;
 
-use crate::clients::Workload;
+use crate::clients::{History, Workload};
 use crate::nemesis::Plan;
 
 in_both_modes!(
     #[ignore = "use .ci/run processes"]
-    operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused,
+    operations_on_keys_are_linearizable_while_servers_are_killed_and_paused,
     #[ignore = "needs root and ip, for partitions: use .ci/run processes"]
-    operations_on_a_key_are_linearizable_during_faults_with_partitions,
+    operations_on_keys_are_linearizable_during_faults_with_partitions,
 );
 
-fn operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused(mode: Mode) {
+fn operations_on_keys_are_linearizable_while_servers_are_killed_and_paused(mode: Mode) {
     check_histories(mode, 1, None);
 }
 
-fn operations_on_a_key_are_linearizable_during_faults_with_partitions(mode: Mode) {
+fn operations_on_keys_are_linearizable_during_faults_with_partitions(mode: Mode) {
     check_histories(mode, 2, Some(&Network::create(AGENTS)));
 }
 
@@ -58,9 +62,10 @@ fn check_histories(mode: Mode, count: u64, network: Option<&Network>) {
 fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
     let mut all = start(mode, network);
     let plan = Plan::new(seed, network.is_some());
-    let workload = Workload::new(seed);
     let agents: Vec<_> = all.agents().map(Agent::caller).collect();
-    let (mut records, recovered) = thread::scope(|scope| {
+    let workload = Workload::new(seed, CLIENTS, &agents[0]);
+    let mut history = History::default();
+    let recovered = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|id| {
                 let (workload, agent) = (&workload, &agents[id as usize % agents.len()]);
@@ -70,32 +75,33 @@ fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
         plan.run(&mut all, network);
         let recovered = workload.wait_until_writable(&agents, LIVENESS_MAX);
         workload.stop();
-        let records: Vec<_> = clients.into_iter().flat_map(|it| it.join().unwrap()).collect();
-        (records, recovered)
+        for client in clients {
+            history.append(client.join().unwrap());
+        }
+        recovered
     });
-    records.extend(workload.read_all_keys(&agents, &records));
-    let mut violations = judge::check(&records);
+    workload.read_all_folders(&agents, &mut history);
+    let name =
+        format!("history-{mode:?}-{seed}{}", if network.is_some() { "-partitions" } else { "" });
+    let mut violations = judge::check(&history, &dir_of(&name));
     if let Err(agent) = recovered {
         violations.push(format!("{} accepts no writes after the last fault", NAMES[agent]));
     }
     violations.extend(stopped_agents(&mut all));
     println!(
         "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
-        judge::Figures::of(&records),
-        judge::longest_pause(&records),
+        judge::figures(&history),
+        judge::longest_pause(&history),
         recovered.unwrap_or(LIVENESS_MAX),
         if violations.is_empty() { "linearizable" } else { "FAILED" },
     );
-    if !violations.is_empty() {
-        save(
-            &format!(
-                "history-{mode:?}-{seed}{}",
-                if network.is_some() { "-partitions" } else { "" }
-            ),
-            &all,
-            records.iter().map(ToString::to_string),
-            &violations,
-        );
+    if violations.is_empty() {
+        let falsified = judge::falsify(&history).expect("a key was written twice, and then read");
+        let found = judge::impossible_orders(&falsified, &dir_of(&name));
+        assert!(found.concat().contains("not linearizable"), "a falsified read passes: {found:?}");
+        fs::remove_dir_all(dir_of(&name)).unwrap();
+    } else {
+        save(&name, &all, history.refusals.into_iter(), &violations);
     }
     violations
 }
@@ -118,9 +124,14 @@ fn stopped_agents(all: &mut Datacenter) -> Vec<String> {
     agents.filter_map(|(it, name)| Some(format!("{name} stopped with {}", it.ended()?))).collect()
 }
 
+/// The directory for the files of a history.
+fn dir_of(name: &str) -> PathBuf {
+    target().join("tmp").join(name)
+}
+
 /// Stores the history, its violations and the logs of the agents.
 fn save(name: &str, all: &Datacenter, lines: impl Iterator<Item = String>, violations: &[String]) {
-    let dir = target().join("tmp").join(name);
+    let dir = dir_of(name);
     fs::create_dir_all(&dir).unwrap();
     let lines: Vec<_> = lines.collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();

@@ -26,7 +26,9 @@ mod corpus {
     mod json;
     mod jwt;
     mod kubernetes;
+    mod message;
     mod query_template;
+    mod raft;
     mod raft_message;
     mod rpc_frame;
     mod sign_on;

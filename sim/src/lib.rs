@@ -17,7 +17,8 @@
 
 #![forbid(unsafe_code)]
 
-#[cfg(not(tokio_unstable))]
+// `cargo fuzz` replaces the flags of the compiler, and runs nothing under turmoil.
+#[cfg(not(any(tokio_unstable, fuzzing)))]
 compile_error!(
     "turmoil can seed tokio's generator only under `--cfg tokio_unstable`: see .cargo/config.toml"
 );
@@ -30,6 +31,8 @@ mod client;
 #[doc(hidden)]
 pub mod compat;
 pub mod containers;
+#[doc(hidden)]
+pub mod fuzz;
 pub mod linearize;
 pub mod oracle;
 pub mod plan;

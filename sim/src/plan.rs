@@ -510,7 +510,7 @@ impl Knobs {
 }
 
 /// Draws the configuration of Raft. Its limits are often small, so that runs reach each of them.
-fn draw_raft(rng: &mut Rng) -> Config {
+pub(crate) fn draw_raft(rng: &mut Rng) -> Config {
     let chunk_len_max = pick(rng, &[512, 4_096, 1 << 20]);
     Config {
         append_entries_max: pick(rng, &[1, 2, 16, 256]),
@@ -527,7 +527,7 @@ fn draw_raft(rng: &mut Rng) -> Config {
     }
 }
 
-fn draw_history(rng: &mut Rng) -> Option<Rule> {
+pub(crate) fn draw_history(rng: &mut Rng) -> Option<Rule> {
     let rule = Rule {
         prefix: pick(rng, &["", "x", "x", "x", "x"]).into(),
         versions_max: pick(rng, &[1, 3, 10]),

@@ -258,6 +258,31 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
     scripts
 }
 
+/// Draws one request of a family, such as the writes of keys. Only plans with client agents use the catalog.
+pub(crate) fn draw_any(
+    rng: &mut Rng,
+    family: usize,
+    session: SessionOptions,
+    has_agents: bool,
+) -> Action {
+    match family % 14 {
+        0 | 1 => draw_read(rng, 3),
+        2 => draw_watch(rng, 3),
+        3..6 => {
+            let round = coordination::draw_round(rng, 2, session);
+            Action::Coordination(pick(rng, &round))
+        }
+        6 => coordination::draw_write(rng),
+        7 => coordination::draw_watch(rng),
+        8 | 9 if has_agents => catalog::draw_local(rng, true),
+        10 if has_agents => {
+            let blocks = rng.chance(1, 3);
+            catalog::draw_catalog_read(rng, blocks)
+        }
+        _ => draw_write(rng, 3),
+    }
+}
+
 /// Draws the requests of a client until `length`. `gap` is the average time between them, and `quiet` says
 /// whether there are long pauses.
 fn script(

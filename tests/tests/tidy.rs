@@ -258,6 +258,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "local",
             "raft",
             "server",
+            "sim",
             "state",
             "wal",
             "xds",

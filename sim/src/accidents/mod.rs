@@ -13,7 +13,9 @@
 //! | `operator` | faults, writes, and the steps of the manual |
 //! | `scenarios` | each accident, with its invariants |
 //! | `recoveries` | the same for needed and mistaken recoveries |
+//! | `forgery` | forged messages on the same network, for a fuzzer |
 
+pub(crate) mod forgery;
 mod machine;
 mod network;
 mod operator;
@@ -26,7 +28,7 @@ use std::thread;
 
 use tribune_base::rng::Rng;
 
-use self::operator::Datacenter;
+use self::operator::{Checked, Datacenter};
 use crate::oracle::Violation;
 use crate::swarm::processors;
 use crate::world::catch_panic;
@@ -87,11 +89,15 @@ pub fn plan(seed: u64) -> [Accident; 2] {
 
 /// Runs the accidents of a seed. `keep` says whether to keep the lines.
 pub fn run(seed: u64, keep: bool) -> Outcome {
-    let mut datacenter = Datacenter::new(seed, keep);
-    let result = catch_panic(|| {
+    judge(Datacenter::new(seed, keep), |datacenter| {
         datacenter.settle()?;
         plan(seed).into_iter().try_for_each(|it| datacenter.have(it))
-    });
+    })
+}
+
+/// Calls `play`. A panic is a violation too.
+fn judge(mut datacenter: Datacenter, play: impl FnOnce(&mut Datacenter) -> Checked) -> Outcome {
+    let result = catch_panic(|| play(&mut datacenter));
     let violation = result.map_or_else(
         |(location, text)| Some(datacenter.violation(&format!("panic {location}"), text)),
         Result::err,

@@ -17,6 +17,7 @@ use tribune_raft as raft;
 use tribune_shell::{Effect, Shell};
 use tribune_state::Format;
 
+use super::forgery::{Forgery, is_raft};
 use super::machine::{
     DATACENTER, Machine, Process, Requester, gossip_address, ip, number_of, wall,
 };
@@ -38,6 +39,8 @@ pub(super) struct Network {
     /// The answer to the last request for findings.
     pub(super) diagnosis: Vec<Finding>,
     pub(super) lines: Option<Vec<String>>,
+    /// Those that wait for a real message.
+    pub(super) forgeries: Vec<Forgery>,
     heap: Heap<(usize, Delivery)>,
     pub(super) rng: Rng,
     raft: raft::Config,
@@ -79,6 +82,7 @@ impl Network {
             operator_result: None,
             diagnosis: Vec::new(),
             lines: keep.then(Vec::new),
+            forgeries: Vec::new(),
             heap: Heap::new(),
             is_secure: rng.chance(2, 3),
             control_latency: if rng.chance(1, 3) { LATENCY * 5 } else { LATENCY },
@@ -210,7 +214,25 @@ impl Network {
         }
     }
 
+    /// Delivers the forgeries that follow from an input for the machine `n`.
+    fn forge(&mut self, n: usize, input: &Input) {
+        let due: Vec<_> = self.forgeries.extract_if(.., |it| it.is_due(input)).collect();
+        for forgery in due {
+            self.serial += 1;
+            let to = forgery.to.unwrap_or(n);
+            if let Some(forged) = forgery.of(input, self.serial)
+                && !(self.machines[to].is_server() && is_raft(&forged))
+            {
+                self.note(to, || format!("gets the forged {forged:?}"));
+                self.step(to, Some(forged));
+            }
+        }
+    }
+
     fn deliver(&mut self, n: usize, delivery: Delivery) {
+        if let Delivery::Input(input) | Delivery::For(_, input) = &delivery {
+            self.forge(n, input);
+        }
         let Some(process) = &mut self.machines[n].process else { return };
         if let Some(backlog) = &mut process.backlog {
             return backlog.push(delivery);

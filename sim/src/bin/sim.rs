@@ -21,6 +21,7 @@ use tribune_base::time::Duration;
 use tribune_sim::accidents;
 use tribune_sim::bugs;
 use tribune_sim::chart;
+use tribune_sim::fuzz;
 use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
@@ -111,10 +112,13 @@ enum Task {
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Run a plan that `sim shrink` has written.
+    /// Run a plan that `sim shrink` has written, or an input of the fuzzer.
     Replay {
         /// The file with the plan.
         file: PathBuf,
+        /// The file is an input of this fuzz target.
+        #[arg(long, value_enum)]
+        fuzzer: Option<FuzzTarget>,
         #[command(flatten)]
         output: Output,
     },
@@ -262,6 +266,12 @@ enum Level {
     B,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FuzzTarget {
+    Cluster,
+    Message,
+}
+
 /// Whether all invariants have held, or why the task has failed.
 type Verdict = Result<bool, String>;
 
@@ -319,7 +329,8 @@ fn execute(task: Task) -> Verdict {
             swarm(Swarm { first, seeds, servers, agents, threads, failures_max, longest }, mode)
         }
         Task::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
-        Task::Replay { file, output } => replay(&file, output),
+        Task::Replay { file, fuzzer: None, output } => replay(&file, output),
+        Task::Replay { file, fuzzer: Some(target), output } => replay_input(target, &file, output),
         Task::Bugs { only, budget, all, write } => {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
@@ -395,7 +406,10 @@ fn swarm(swarm: Swarm, mode: Option<Mode>) -> Verdict {
     print_summary(&summary);
     for (seed, it) in &summary.failures {
         eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
-        let options = format!("--mode {} --seed {seed}", mode.unwrap_or_else(|| Mode::of(*seed)));
+        let mut options =
+            format!("--mode {} --seed {seed}", mode.unwrap_or_else(|| Mode::of(*seed)));
+        options.extend(swarm.servers.map(|it| format!(" --servers {it}")));
+        options.extend(swarm.agents.map(|it| format!(" --agents {it}")));
         eprintln!("    sim run {options}; sim shrink {options}");
     }
     Ok(summary.failures.is_empty())
@@ -467,6 +481,10 @@ fn run_scenario(
             run.acknowledged
         );
         save(html.as_deref(), || chart::draw_run(run, &format!("{scenario} {seed}")))?;
+    } else if html.is_some() {
+        eprintln!(
+            "Warning: only scenarios with several datacenters are drawn, so --html writes no file."
+        );
     }
     println!("{:016x}", outcome.hash);
     for (id, text) in &outcome.violations {
@@ -589,6 +607,22 @@ fn replay(file: &Path, output: Output) -> Verdict {
     let reduced = reduced.map_err(|it| format!("{}: invalid line: {}", file.display(), it.0))?;
     let title = format!("seed {}, reduced", reduced.seed);
     print_run(&world::run(&reduced.plan(), true), output, &title)
+}
+
+fn replay_input(target: FuzzTarget, file: &Path, output: Output) -> Verdict {
+    let input = fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    if let FuzzTarget::Cluster = target {
+        let outcome = fuzz::with_planted_bug(|| fuzz::cluster(&input, true));
+        return print_run(&outcome, output, &file.display().to_string());
+    }
+    if output.html.is_some() {
+        return Err("runs of the target `message` are not drawn".to_owned());
+    }
+    let accidents::Outcome { lines, violation, .. } = fuzz::messages(&input, true);
+    for line in &lines[lines.len().saturating_sub(output.tail.unwrap_or(usize::MAX))..] {
+        println!("{line}");
+    }
+    violation.map_or(Ok(true), |it| Err(format!("{} at {}: {}", it.id, it.at, it.text)))
 }
 
 fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>) -> Verdict {

@@ -236,7 +236,7 @@ fn to_any_agent(rng: &mut Rng, count: u64, mut script: Script) -> Script {
 }
 
 /// Draws a request to an agent. `leaves` says whether it may ask the agent to leave the cluster.
-fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
+pub(super) fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
     let name = rng.below(SERVICES.len() as u64) as Name;
     let on = rng.chance(1, 2);
     Action::Local(match rng.below(40) {
@@ -268,7 +268,7 @@ fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
 }
 
 /// Draws a read of the catalog. `blocks` says whether it is a blocking query.
-fn draw_catalog_read(rng: &mut Rng, blocks: bool) -> Action {
+pub(super) fn draw_catalog_read(rng: &mut Rng, blocks: bool) -> Action {
     let (mode, wait_time) = draw_wait_time(rng);
     let name = rng.below(SERVICES.len() as u64) as Name;
     let node = rng.below(NODES.len() as u64) as Name;

@@ -125,7 +125,7 @@ impl Coordination {
 }
 
 impl SessionOptions {
-    fn draw(rng: &mut Rng, has_outside: bool) -> Self {
+    pub(crate) fn draw(rng: &mut Rng, has_outside: bool) -> Self {
         let is_outside = has_outside && rng.chance(1, 6);
         Self {
             ttl: millis(rng, &[0, 1_000, 2_000, 4_000, 8_000, 10_000]),
@@ -181,7 +181,11 @@ pub(super) fn draw(seed: u64, length: Duration, has_outside: bool) -> Vec<Script
 }
 
 /// Draws the requests with which a client locks a key, works, and gives up the lock in some way.
-fn draw_round(rng: &mut Rng, lock_count: u64, session: SessionOptions) -> Vec<Coordination> {
+pub(super) fn draw_round(
+    rng: &mut Rng,
+    lock_count: u64,
+    session: SessionOptions,
+) -> Vec<Coordination> {
     use Coordination::{Create, Destroy, Lock, Renew, Txn, Unlock};
     let lock = draw_key(rng, 0, lock_count);
     let mut round = vec![Renew];
@@ -198,7 +202,7 @@ fn draw_round(rng: &mut Rng, lock_count: u64, session: SessionOptions) -> Vec<Co
     round
 }
 
-fn draw_write(rng: &mut Rng) -> Action {
+pub(super) fn draw_write(rng: &mut Rng) -> Action {
     let (key, age) = (draw_key(rng, 1, 4), rng.below(30) as u8);
     Action::Coordination(match rng.below(10) {
         0..4 => Coordination::Txn([draw_operation(rng), ("set", key), draw_operation(rng)]),
@@ -216,7 +220,7 @@ fn draw_operation(rng: &mut Rng) -> (&'static str, Key) {
     (pick(rng, &verbs), draw_key(rng, 1, 4))
 }
 
-fn draw_watch(rng: &mut Rng) -> Action {
+pub(super) fn draw_watch(rng: &mut Rng) -> Action {
     let ((mode, time), key) = (draw_wait_time(rng), draw_key(rng, 0, 5));
     pick(rng, &[Action::Watch(key, mode, time), Action::WatchTree(SHARED_PREFIX, mode, time)])
 }

@@ -58,7 +58,7 @@ pub(super) use self::edge::Sender;
 use self::join::Joining;
 pub(super) use self::outsider::Outsider;
 use self::task::Task;
-pub(super) use self::transport::Arrival;
+pub(super) use self::transport::{Arrival, Traffic};
 use self::upload::Uploading;
 use super::{Event, Operation, RESET, Subject, World};
 use crate::choice::SeededChoice;

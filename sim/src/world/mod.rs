@@ -22,6 +22,7 @@ mod describe;
 mod fault;
 pub(crate) mod heap;
 mod host;
+mod link_fault;
 mod load;
 mod net;
 mod operation;
@@ -43,6 +44,7 @@ use self::client::ClientEvent;
 pub use self::count::{Check, Operation};
 use self::heap::Heap;
 use self::host::{Arrival, Host, HostEvent, Outsider};
+pub(crate) use self::link_fault::{LinkFault, MessageFault};
 use self::net::Network;
 use crate::choice::SeededChoice;
 use crate::client::{Client, Record, Ticket};
@@ -89,7 +91,12 @@ pub struct Outcome {
 /// Runs a plan until the cluster has recovered from all faults, or until the first violation. `keep`
 /// says whether to keep the lines of the trace.
 pub fn run(plan: &Plan, keep: bool) -> Outcome {
-    let mut world = World::new(plan, keep);
+    run_with(plan, Vec::new(), keep)
+}
+
+/// Like [`run`], with faults of single messages.
+pub(crate) fn run_with(plan: &Plan, link_faults: Vec<LinkFault>, keep: bool) -> Outcome {
+    let mut world = World { link_faults, ..World::new(plan, keep) };
     catch_panic(|| world.run()).unwrap_or_else(|(location, message)| {
         let id = message.split_once(": ").map_or("", |(id, _)| id);
         let id = if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
@@ -105,6 +112,7 @@ struct World {
     now: SimTime,
     heap: Heap<Event>,
     net: Network,
+    link_faults: Vec<LinkFault>,
     hosts: Vec<Host>,
     /// The agents that accidents have started.
     outsiders: Vec<Outsider>,
@@ -194,6 +202,7 @@ impl World {
             now: SimTime::default(),
             heap: Heap::new(),
             net: Network::new(plan.seed, count),
+            link_faults: Vec::new(),
             hosts,
             outsiders: Vec::new(),
             accidents: accident::Accidents::default(),
@@ -373,7 +382,7 @@ pub(crate) fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, (String, Stri
                 *slot = Some((location, info.payload_as_str().unwrap_or_default().to_owned()));
                 true
             });
-            if !is_caught {
+            if !is_caught || cfg!(panic = "abort") {
                 before(info);
             }
         }));

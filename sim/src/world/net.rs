@@ -99,6 +99,13 @@ impl Network {
                 .all(|it| self.links[*it].clogged_until <= now)
     }
 
+    /// Gives the last message another fate.
+    pub(crate) fn replace(&mut self, from: usize, to: usize, old: Fate, new: Fate) {
+        let arrivals = |it: Fate| u32::from(it.first.is_some()) + u32::from(it.again.is_some());
+        let link = self.link(from, to);
+        link.in_flight = link.in_flight + arrivals(new) - arrivals(old);
+    }
+
     /// Cancels the duplicate of the last message.
     pub(crate) fn withdraw(&mut self, from: usize, to: usize) {
         self.link(from, to).in_flight -= 1;

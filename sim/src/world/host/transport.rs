@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Sends traffic, which may be lost or delayed. Raft messages and packets may also arrive twice.
-    pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
+    pub(super) fn send(&mut self, from: usize, to: usize, mut traffic: Traffic) {
         if !self.is_readable(from, to, &traffic) {
             return self.lose(from, to, &traffic);
         }
@@ -98,6 +98,7 @@ impl World {
                 Fate { first: self.passes_outside(from, to).then(|| self.now + RESET), again: None }
             }
         };
+        let fate = self.apply_link_fault(from, to, &mut traffic, fate);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
         let may_repeat = matches!(&traffic, Traffic::Message(_, it) if it.raft().is_some())
             || matches!(traffic, Traffic::Packet(..));

@@ -228,16 +228,14 @@ pub(super) fn first_question(message: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Returns the name with these labels in lower case, with the backslashes of [`write_name`]. It is empty if they are too long.
 pub(super) fn text_of_labels<'a>(labels: &[u8], buffer: &'a mut [u8; NAME_LEN_MAX]) -> &'a str {
     let Some(text) = buffer.get_mut(..labels.len()) else { return "" };
-    let mut next_label = 0;
-    for (at, (byte, written)) in labels.iter().zip(text.iter_mut()).enumerate() {
-        *written = if at == next_label {
-            next_label += 1 + usize::from(*byte);
-            b'.'
-        } else if is_plain(*byte) {
-            byte.to_ascii_lowercase()
-        } else {
-            b'\\'
-        };
+    // Without the lengths of the labels, this loop can take many bytes at once.
+    for (byte, written) in labels.iter().zip(text.iter_mut()) {
+        *written = if is_plain(*byte) { byte.to_ascii_lowercase() } else { b'\\' };
+    }
+    let mut at = 0;
+    while let Some(len) = labels.get(at) {
+        text[at] = b'.';
+        at += 1 + usize::from(*len);
     }
     str::from_utf8(text.get(1..).unwrap_or_default()).unwrap_or_default()
 }

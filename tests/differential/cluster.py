@@ -1,6 +1,7 @@
 """A server and a client agent of one program, with a second datacenter or with access control."""
 
 import json
+import time
 import uuid
 from pathlib import Path
 
@@ -30,6 +31,13 @@ POLICIES = {
         service "db" { policy = "write" }
         key "b" { policy = "write" }
         session_prefix "" { policy = "write" }""",
+}
+
+
+# The names that a limited token may not read, as patterns for each kind of row.
+HIDDEN = {
+    "web": {"KV": "b", "Service": "db"},
+    "n1": {"KV": "a.*", "Node": "n2|n3"},
 }
 
 
@@ -97,6 +105,23 @@ class Cluster:
         if answer.status not in (200, 404):
             raise ConnectionError(f"{self.binary}: {method} {path}: {answer}")
         return answer.body
+
+    def await_sync(self) -> None:
+        """Gives the client agent half a second to write its services and checks to the catalog."""
+        deadline = time.monotonic() + 0.5
+        while not self.is_synced() and time.monotonic() < deadline:
+            time.sleep(0.002)
+
+    def is_synced(self) -> bool:
+        def states(checks: list[Json]) -> set[tuple[str, str, str]]:
+            own = [it for it in checks if it["CheckID"] != "serfHealth"]
+            return {(it["CheckID"], it["Status"], it["Output"]) for it in own}
+
+        local = states(list(self.manage("GET", "/v1/agent/checks").values()))
+        if local != states(self.manage("GET", "/v1/health/node/client")):
+            return False
+        stored = self.manage("GET", "/v1/catalog/node/client")["Services"]
+        return set(stored) == set(self.manage("GET", "/v1/agent/services"))
 
     def clear(self) -> None:
         """Removes all that a fast sequence has written."""

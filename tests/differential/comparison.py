@@ -10,7 +10,7 @@ from .cluster import Cluster
 from .side import Side
 from .step import Answer, Step
 
-# A write takes time to reach a read: agents synchronise, and caches follow.
+# DNS answers from a cache, and the timers of two programs do not end at the same moment.
 READ_ATTEMPTS = 25
 
 
@@ -40,6 +40,7 @@ class Result:
 def compare(clusters: list[Cluster], steps: list[Step]) -> Result:
     """The first cluster is that of Consul."""
     sides, start, sent = [Side(it) for it in clusters], time.monotonic(), 0
+    has_timers = any(it.verb == "WAIT" for it in steps)
     for position, step in enumerate(steps):
         if step.verb == "WAIT":
             time.sleep(max(start + int(step.target) - time.monotonic(), 0))
@@ -47,13 +48,19 @@ def compare(clusters: list[Cluster], steps: list[Step]) -> Result:
         if exceptions.leaves_out(step, clusters[0]):
             continue
         sent += 1
-        for _ in range(READ_ATTEMPTS if step.is_read() else 1):
-            answers = [exceptions.normalise(step, it.execute(step)) for it in sides]
+        may_lag = step.verb == "DNS" or (has_timers and step.is_read())
+        for _ in range(READ_ATTEMPTS if may_lag else 1):
+            consul, tribune = (exceptions.normalise(step, it.execute(step)) for it in sides)
+            pair = exceptions.Pair(steps[:position], step, clusters[0], consul, tribune)
+            answers = exceptions.reconcile(pair)
             if answers[0] == answers[1]:
                 break
             time.sleep(0.02)
         else:
             return Result(Difference(steps[: position + 1], answers), sent)
+        if step.target.startswith("/v1/agent/") and not step.is_read() and not has_timers:
+            for cluster in clusters:
+                cluster.await_sync()
     return Result(None, sent)
 
 

@@ -3,14 +3,30 @@
 import json
 import re
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from .cluster import Cluster
+from .cluster import HIDDEN, Cluster
 from .step import Answer, Json, Step
 
+
+@dataclass(frozen=True)
+class Pair:
+    """Different answers to one step."""
+
+    earlier: list[Step]
+    step: Step
+    # That of Consul.
+    cluster: Cluster
+    consul: Answer
+    tribune: Answer
+
+
+Correction = Callable[[Pair], Pair]
 Rewrite = Callable[[Step, Answer], Answer]
 Omission = Callable[[Step, Cluster], bool]
 
+CORRECTIONS: list[tuple[str, Correction]] = []
 REWRITES: list[tuple[str, Rewrite]] = []
 OMISSIONS: list[tuple[str, Omission]] = []
 
@@ -20,6 +36,11 @@ def rewrites(entry: str) -> Callable[[Rewrite], None]:
     return lambda it: REWRITES.append((entry, it))
 
 
+def corrects(entry: str) -> Callable[[Correction], None]:
+    """Declares a function that removes a difference only where its cause is present."""
+    return lambda it: CORRECTIONS.append((entry, it))
+
+
 def omits(entry: str) -> Callable[[Omission], None]:
     """Declares a function that says whether a step is left out. It may look at that of Consul."""
     return lambda it: OMISSIONS.append((entry, it))
@@ -27,7 +48,7 @@ def omits(entry: str) -> Callable[[Omission], None]:
 
 def require_entries(book: Path) -> None:
     text = "".join((book / page).read_text() for page in ("differences.md", "vectors.md"))
-    for entry, _ in [*REWRITES, *OMISSIONS]:
+    for entry, _ in [*CORRECTIONS, *REWRITES, *OMISSIONS]:
         if f"\n| {entry} |" not in text:
             raise LookupError(f"{book} has no entry for the exception {entry!r}")
 
@@ -40,6 +61,13 @@ def normalise(step: Step, answer: Answer) -> Answer:
     for _, rewrite in REWRITES:
         answer = rewrite(step, answer)
     return Answer(answer.status, comparable(answer.body))
+
+
+def reconcile(pair: Pair) -> list[Answer]:
+    for _, correct in CORRECTIONS:
+        if pair.consul != pair.tribune:
+            pair = correct(pair)
+    return [Answer(it.status, comparable(it.body)) for it in (pair.consul, pair.tribune)]
 
 
 def comparable(value: Json, field: str = "") -> Json:
@@ -75,9 +103,22 @@ def without(value: Json, is_dropped: Callable[[str, Json], bool]) -> Json:
     return value
 
 
-@rewrites("Status 400")
-def _(step: Step, answer: Answer) -> Answer:
-    return Answer(500, answer.body) if answer.status == 400 else answer
+def with_rows(answer: Answer, change: Callable[[dict[str, Json]], dict[str, Json]]) -> Answer:
+    """Replaces each object at any depth."""
+
+    def visit(value: Json) -> Json:
+        if isinstance(value, dict):
+            return change({name: visit(it) for name, it in value.items()})
+        return [visit(it) for it in value] if isinstance(value, list) else value
+
+    return Answer(answer.status, visit(answer.body))
+
+
+@corrects("Status 400")
+def _(pair: Pair) -> Pair:
+    if (pair.consul.status, pair.tribune.status) == (500, 400):
+        return replace(pair, consul=Answer(400, pair.consul.body))
+    return pair
 
 
 @rewrites("Additions")
@@ -90,12 +131,34 @@ def _(step: Step, answer: Answer) -> Answer:
     return without_fields(answer, *names)
 
 
+# The texts with which either program refuses a mistaken request. Others are compared literally.
+REFUSALS = [
+    "Permission denied",
+    "aliases an existing query name",
+    "Cannot modify non-existent prepared query",
+    "invalid session",
+    "is in critical state",
+    "Unknown (service|check)",
+    "does not have associated TTL",
+    "No service registered with ID",
+    "failed index check for key",
+    "on node .* doesn't exist",
+    "index is stale",
+    "Missing (node|service|check .*) registration",
+]
+
+
 @rewrites("Wording of errors")
 def _(step: Step, answer: Answer) -> Answer:
+    def kind(text: str) -> str:
+        is_refusal = any(re.search(it, text) for it in REFUSALS)
+        return "a refusal" if is_refusal else re.sub(r"^(rpc error making call: )+", "", text)
+
     if answer.status >= 400 and isinstance(answer.body, str):
-        return Answer(answer.status)
-    dropped = "Errors" if step.token else "What"
-    return without_fields(answer, dropped)
+        return Answer(answer.status, kind(answer.body))
+    if "Permission denied" in json.dumps(answer.body):
+        return without_fields(answer, "Errors")
+    return with_rows(answer, lambda it: it | {"What": kind(it["What"])} if "What" in it else it)
 
 
 @rewrites("Empty values")
@@ -117,17 +180,52 @@ def _(step: Step, answer: Answer) -> Answer:
     return Answer(answer.status, lower(answer.body, ""))
 
 
-@rewrites("`LockIndex` after a plain write")
-def _(step: Step, answer: Answer) -> Answer:
-    return without_fields(answer, "LockIndex")
+@corrects("`LockIndex` after a plain write")
+def _(pair: Pair) -> Pair:
+    locked: set[str] = set()
+    reset: set[str] = set()
+    for step in [*pair.earlier, pair.step]:
+        for verb, key in key_writes(step):
+            if verb == "lock":
+                locked.add(key)
+            elif key in locked:
+                reset.add(key)
+
+    def change(row: dict[str, Json]) -> dict[str, Json]:
+        return row | {"LockIndex": None} if row.get("Key") in reset else row
+
+    return replace(
+        pair, consul=with_rows(pair.consul, change), tribune=with_rows(pair.tribune, change)
+    )
 
 
-@rewrites("Checks of a changed service")
-def _(step: Step, answer: Answer) -> Answer:
-    if step.target.startswith("/v1/catalog/"):
-        return answer
-    names = ("ServiceName", "ServiceTags")
-    return without_fields(answer, *names)
+def key_writes(step: Step) -> list[tuple[str, str]]:
+    """The verb and the key of each lock and each plain write in a step."""
+    put = re.match(r"/v1/kv/([^?]*)\??(acquire|release)?", step.target)
+    if put and step.verb == "PUT" and put[2] != "release":
+        return [("lock" if put[2] else "set", put[1])]
+    return [(it["Verb"], it["Key"]) for it in operations(step, "KV", "lock", "set", "cas")]
+
+
+@corrects("Checks of a changed service")
+def _(pair: Pair) -> Pair:
+    """Gives each check of Consul the name and the tags that its service has there."""
+
+    def change(row: dict[str, Json]) -> dict[str, Json]:
+        if not row.get("ServiceID") or "CheckID" not in row:
+            return row
+        node = pair.cluster.manage("GET", f"/v1/catalog/node/{row['Node']}?dc={datacenter}")
+        for key, service in (node["Services"] if node else {}).items():
+            if key.lower() == row["ServiceID"]:
+                tags = {"ServiceTags": service["Tags"]} if service["Tags"] else {}
+                row = {name: it for name, it in row.items() if name != "ServiceTags"}
+                return row | tags | {"ServiceName": service["Service"]}
+        return row
+
+    # A prepared query names the datacenter to which it has failed over.
+    body = pair.consul.body if isinstance(pair.consul.body, dict) else {}
+    datacenter = "dc2" if "dc=dc2" in pair.step.target else body.get("Datacenter", "dc1")
+    return replace(pair, consul=with_rows(pair.consul, change))
 
 
 @omits("Checks of a changed service")
@@ -250,7 +348,7 @@ def _(step: Step, answer: Answer) -> Answer:
 @rewrites("Unknown services and checks")
 def _(step: Step, answer: Answer) -> Answer:
     is_at_agent = step.target.startswith(("/v1/agent/check/", "/v1/agent/service/maintenance/"))
-    return Answer(500) if is_at_agent and answer.status == 404 else answer
+    return Answer(500, answer.body) if is_at_agent and answer.status == 404 else answer
 
 
 @omits("`lan_ipv4` in another datacenter")
@@ -303,8 +401,17 @@ def _(step: Step, consul: Cluster) -> bool:
 
 @omits("Forbidden reads in a transaction")
 def _(step: Step, consul: Cluster) -> bool:
-    return bool(step.token) and any(
-        operations(step, it, "get", "get-tree") for it in ["KV", "Node", "Service", "Check"]
+    hidden = HIDDEN.get(step.token, {})
+    for operation in operations(step, "KV", "get", "get-tree"):
+        is_whole_tree = step.token == "n1" and operation["Verb"] == "get-tree"
+        if is_whole_tree or re.fullmatch(hidden.get("KV", ""), operation["Key"]):
+            return True
+    nodes = [it["Node"]["Node"] for it in operations(step, "Node", "get")]
+    nodes += [it["Node"] for it in operations(step, "Service", "get")]
+    nodes += [it["Check"]["Node"] for it in operations(step, "Check", "get")]
+    reads_service = operations(step, "Service", "get") or operations(step, "Check", "get")
+    return any(re.fullmatch(hidden.get("Node", ""), it) for it in nodes) or bool(
+        "Service" in hidden and reads_service
     )
 
 
@@ -344,7 +451,7 @@ def _(step: Step, consul: Cluster) -> bool:
 @rewrites("Forbidden writes without an effect")
 def _(step: Step, answer: Answer) -> Answer:
     names_query = step.token and step.target.startswith("/v1/query/@")
-    return Answer(500) if names_query and answer.status == 403 else answer
+    return Answer(500, answer.body) if names_query and answer.status == 403 else answer
 
 
 @omits("Sessions with only a TTL")
@@ -387,4 +494,20 @@ def _(step: Step, consul: Cluster) -> bool:
         node = consul.manage("GET", step.target)
         return bool(node) and any(key != it["Service"] for key, it in node["Services"].items())
     verbs = ["set", "cas", "delete", "delete-cas"]
-    return bool(step.token) and any(operations(step, it, *verbs) for it in ["Service", "Check"])
+    for operation in operations(step, "Service", *verbs) if step.token else []:
+        row = operation["Service"]
+        node = consul.manage("GET", f"/v1/catalog/node/{operation['Node']}")
+        stored = (node["Services"] if node else {}).get(row.get("ID") or row["Service"])
+        is_deletion = operation["Verb"].startswith("delete")
+        if stored["Service"] != row["Service"] if stored else is_deletion:
+            return True
+    for operation in operations(step, "Check", *verbs) if step.token else []:
+        row = operation["Check"]
+        checks = consul.manage("GET", f"/v1/health/node/{row['Node']}")
+        name = (row.get("CheckID") or row["Name"]).lower()
+        if any(
+            it.get("ServiceID")
+            for it in [row, *(it for it in checks if it["CheckID"].lower() == name)]
+        ):
+            return True
+    return False

@@ -258,17 +258,22 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
     scripts
 }
 
-/// Draws one request of a family, such as the writes of keys. Only plans with client agents use the catalog.
+/// Draws one request of a family, such as the writes of keys, or those of one turn at a lock. Only plans with client agents
+/// use the catalog.
 pub(crate) fn draw_any(
     rng: &mut Rng,
     family: usize,
     session: SessionOptions,
     has_agents: bool,
-) -> Action {
-    match family % 14 {
+) -> Vec<Action> {
+    let action = match family % 14 {
         0 | 1 => draw_read(rng, 3),
         2 => draw_watch(rng, 3),
-        3..6 => {
+        3 | 4 => {
+            let round = coordination::draw_round(rng, 1, session);
+            return round.into_iter().map(Action::Coordination).collect();
+        }
+        5 => {
             let round = coordination::draw_round(rng, 2, session);
             Action::Coordination(pick(rng, &round))
         }
@@ -280,7 +285,8 @@ pub(crate) fn draw_any(
             catalog::draw_catalog_read(rng, blocks)
         }
         _ => draw_write(rng, 3),
-    }
+    };
+    vec![action]
 }
 
 /// Draws the requests of a client until `length`. `gap` is the average time between them, and `quiet` says

@@ -108,14 +108,17 @@ impl Decoder {
     fn add_request(&mut self, kind: u8, target: Target, mut details: Rng) {
         let (client, family) = (usize::from(kind) % CLIENTS, usize::from(kind) / CLIENTS);
         let script = &mut self.plan.scripts[client];
-        let action =
+        let actions =
             workload::draw_any(&mut details, family, script.session, self.plan.agents != 0);
         let server = match target {
             Target::Host(host) => Some(host as u32),
             Target::Leader(_) => None,
         };
-        let gap = self.now.since(std::mem::replace(&mut self.requested[client], self.now));
-        script.ops.push(Op { serial: script.ops.len() as u32, gap, server, action });
+        let mut gap = self.now.since(std::mem::replace(&mut self.requested[client], self.now));
+        for action in actions {
+            script.ops.push(Op { serial: script.ops.len() as u32, gap, server, action });
+            gap = details.up_to(Duration::from_millis(200));
+        }
     }
 
     fn add_link_fault(&mut self, kind: u8, from: usize, receiver: u8, detail: u8) {

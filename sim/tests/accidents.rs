@@ -17,6 +17,13 @@ fn no_pair_of_accidents_breaks_an_invariant() {
     assert!(seeds / 4 <= halts, "only {halts} servers have halted");
 }
 
+#[test]
+fn more_servers_than_expected_begin_one_cluster() {
+    for seed in 0..depth::seeds(1_000) {
+        assert_eq!(accidents::bootstrap(seed, false).violation, None, "seed {seed}");
+    }
+}
+
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]

@@ -117,6 +117,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "hyper-util",
             "indicatif",
             "mimalloc",
+            "regex",
             "rustix",
             "tokio",
             "tracing",

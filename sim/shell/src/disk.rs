@@ -52,6 +52,8 @@ pub struct Disk {
     pub stalled_until: SimTime,
     /// Whether the disk is full. A full disk starts no flush.
     pub full: bool,
+    /// Whether the next snapshot that a [`Shell`](crate::Shell) receives fails its checksum.
+    pub damages_snapshot: bool,
 }
 
 /// A durable snapshot.

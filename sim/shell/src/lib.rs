@@ -216,6 +216,9 @@ impl<T> Shell<T> {
                 assert!(disk.write(offset, &data), "a snapshot has a gap");
                 Effect::Completed(Input::SnapshotWritten { last, end: offset + data.len() as u64 })
             }
+            Output::InstallSnapshot(meta) if std::mem::take(&mut disk.damages_snapshot) => {
+                Effect::Completed(Input::SnapshotDamaged { last: meta.last })
+            }
             Output::InstallSnapshot(meta) => {
                 let last = meta.last;
                 let store = Store::restore([disk.install(meta)]).expect("the snapshot is whole");

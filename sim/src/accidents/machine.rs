@@ -4,15 +4,18 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_api::acl;
 use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, WallTime};
+use tribune_core::config::SEGMENT_META;
 use tribune_core::join::{Action, Joiner};
 use tribune_core::{Agent, Config, Encryption};
 use tribune_raft::{self as raft, Payload};
 use tribune_shell::{Disk, Shell};
-use tribune_state::Snapshot;
 use tribune_state::entry::Envelope;
+use tribune_state::{Format, Snapshot};
 
 use super::network::Delivery;
 use crate::time::SimTime;
@@ -25,6 +28,8 @@ pub(super) struct Machine {
     /// `None`: it has a client agent. Otherwise `bootstrap_expect`.
     pub(super) expect: Option<u64>,
     pub(super) disk: Disk,
+    pub(super) max_format: Format,
+    pub(super) acl: acl::Settings,
     /// The machines in its `retry_join`. `None`: it looks up the name that all agents share.
     pub(super) told: Option<Vec<usize>>,
     /// Whether all traffic from and to it is lost.
@@ -60,6 +65,8 @@ pub(super) enum Requester {
     Operator,
     /// The operator, who asks for the findings.
     Diagnosis,
+    /// A user who waits for the response.
+    User,
 }
 
 impl Machine {
@@ -69,6 +76,8 @@ impl Machine {
             id: NodeId(Uuid(id.into())),
             expect,
             disk: Disk::default(),
+            max_format: Format::NEWEST,
+            acl: acl::Settings::default(),
             told: None,
             is_cut_off: false,
             gossip_lost_until: SimTime(0),
@@ -128,18 +137,28 @@ impl Machine {
             server_stabilization_time: Duration::from_secs(1),
             ..tribune_state::Autopilot::default()
         };
+        let mut context = Context { acl: self.acl.clone(), ..Context::new(DATACENTER, &self.name) };
+        if self.is_server() && self.acl.mode != acl::Mode::Off {
+            context.cluster_keys = ClusterKeys([ClusterKey([1; 32])].into());
+        }
+        let agent = tribune_local::Config {
+            tagged_addresses: [("lan".to_owned(), address.clone())].into(),
+            meta: [(SEGMENT_META.to_owned(), String::new())].into(),
+            external_checks: true,
+            ..tribune_local::Config::new(&self.name, self.id, &address)
+        };
         Config {
             id: self.id,
             server: self.is_server(),
             name: self.name.clone(),
-            agent: tribune_local::Config::new(&self.name, self.id, &address),
+            agent,
             address,
             encryption: Encryption::Off,
             server_port: SERVER_PORT,
             serf_lan_port: GOSSIP_PORT,
             wan: None,
             datacenter: DATACENTER.into(),
-            context: Arc::new(Context::new(DATACENTER, &self.name)),
+            context: Arc::new(context),
             autopilot,
             gossip: tribune_gossip::Config::lan(DATACENTER),
             version: "0.0.0".into(),

@@ -14,7 +14,11 @@
 //! | `scenarios` | each accident, with its invariants |
 //! | `recoveries` | the same for needed and mistaken recoveries |
 //! | `forgery` | forged messages on the same network, for a fuzzer |
+//! | `features` | the data of all features on that network, through procedures that must lose nothing |
+//! | `transcript` | the requests for that |
 
+#[doc(hidden)]
+pub mod features;
 pub(crate) mod forgery;
 mod machine;
 mod network;
@@ -22,11 +26,13 @@ mod operator;
 mod recoveries;
 mod requests;
 mod scenarios;
+mod transcript;
 
 use std::ops::Range;
 use std::thread;
 
 use tribune_base::rng::Rng;
+use tribune_base::time::Duration;
 
 use self::operator::{Checked, Datacenter};
 use crate::oracle::Violation;
@@ -92,6 +98,29 @@ pub fn run(seed: u64, keep: bool) -> Outcome {
     judge(Datacenter::new(seed, keep), |datacenter| {
         datacenter.settle()?;
         plan(seed).into_iter().try_for_each(|it| datacenter.have(it))
+    })
+}
+
+/// Starts five empty servers that each expect three, almost at once. They must become
+/// one cluster.
+#[doc(hidden)]
+pub fn bootstrap(seed: u64, keep: bool) -> Outcome {
+    judge(Datacenter::new(seed, keep), |datacenter| {
+        let more = [(); 2].map(|()| datacenter.new_server(None));
+        datacenter.servers.extend(more);
+        let mut servers = datacenter.servers.clone();
+        datacenter.rng.shuffle(&mut servers);
+        for (at, n) in servers.iter().enumerate() {
+            // Each knows the one before it, or the first one, so that different groups of three meet.
+            let known = datacenter.pick(&[0, at.saturating_sub(1)]);
+            datacenter.network.machines[*n].told = Some(vec![servers[known]]);
+            datacenter.network.start(*n);
+            let pause = datacenter.rng.up_to(Duration::from_millis(4));
+            datacenter.network.run_until(datacenter.network.now + pause);
+        }
+        datacenter.writers.clone_from(&servers);
+        datacenter.disturb(&servers)?;
+        datacenter.settle()
     })
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_api::diagnosis::Finding;
+use tribune_api::http::Response;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -12,10 +13,11 @@ use tribune_core::join::{Action, Joiner, RetryPolicy, Settings, Source};
 use tribune_core::rpc::{self, Channel, IncomingId, Kinship, Peer, Role, RpcError};
 use tribune_core::security::{Security, TlsStatus};
 use tribune_core::shell::{ShellInput, Start};
-use tribune_core::{Agent, Call, Event, Input, PoolKind};
+use tribune_core::{Agent, Call, Event, Input, Output, PoolKind};
+use tribune_local::CheckOutcome;
 use tribune_raft as raft;
 use tribune_shell::{Effect, Shell};
-use tribune_state::Format;
+use tribune_state::Status;
 
 use super::forgery::{Forgery, is_raft};
 use super::machine::{
@@ -38,6 +40,8 @@ pub(super) struct Network {
     pub(super) operator_result: Option<bool>,
     /// The answer to the last request for findings.
     pub(super) diagnosis: Vec<Finding>,
+    /// The response to the last request of the user.
+    pub(super) response: Option<Response>,
     pub(super) lines: Option<Vec<String>>,
     /// Those that wait for a real message.
     pub(super) forgeries: Vec<Forgery>,
@@ -81,6 +85,7 @@ impl Network {
             halts: 0,
             operator_result: None,
             diagnosis: Vec::new(),
+            response: None,
             lines: keep.then(Vec::new),
             forgeries: Vec::new(),
             heap: Heap::new(),
@@ -111,7 +116,7 @@ impl Network {
         let start = Start {
             seed: self.rng.draw(),
             now: Instant::START,
-            max_format: Format::NEWEST,
+            max_format: machine.max_format,
             entropy: Some(Uuid(self.rng.draw().into())),
             is_log_incomplete: machine.disk.is_incomplete,
             has_join_addresses: true,
@@ -338,6 +343,12 @@ impl Network {
             Effect::Completed(input) => {
                 self.heap.push(self.now, (n, Delivery::For(connection, Box::new(input))));
             }
+            Effect::Unmodelled(Output::RunCheck { run, .. }) => {
+                let outcome = CheckOutcome { status: Status::Passing, output: "ok".to_owned() };
+                let input = Box::new(Input::Checked { run, outcome });
+                self.heap.push(self.now + LATENCY, (n, Delivery::For(connection, input)));
+            }
+            Effect::Unmodelled(Output::StopCheck { .. }) => {}
             Effect::Unmodelled(output) => unreachable!("no accident leads to {output:?}"),
         }
     }

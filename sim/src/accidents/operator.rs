@@ -333,8 +333,8 @@ impl Datacenter {
         Ok(())
     }
 
-    /// Ends all faults of the machines in service, and checks that they are one cluster with all writes.
-    pub(super) fn settle(&mut self) -> Checked {
+    /// Stops the writes, ends all faults of the machines in service, and checks that they are one cluster.
+    pub(super) fn converge(&mut self) -> Checked {
         self.network.lookup.clone_from(&self.servers);
         for n in self.in_service() {
             self.network.machines[n].gossip_lost_until = self.network.now;
@@ -342,7 +342,12 @@ impl Datacenter {
         }
         self.affected.retain(|it| !self.servers.contains(it) && !self.clients.contains(it));
         self.writers.clear();
-        self.within(SETTLE_MAX, "ID-12", Self::group_problem)?;
+        self.within(SETTLE_MAX, "ID-12", Self::group_problem)
+    }
+
+    /// Also checks that this cluster has all writes, and accepts new ones.
+    pub(super) fn settle(&mut self) -> Checked {
+        self.converge()?;
         for client in self.clients.clone() {
             self.expect_write_at(client, "ID-12")?;
         }

@@ -123,7 +123,9 @@ impl Datacenter {
             for n in others {
                 self.network.start(n);
             }
-            self.pass_up_to(5)?;
+            // Without a pause, they have no leader yet.
+            let pause_max = self.pick(&[0, 5]);
+            self.pass_up_to(pause_max)?;
         } else if self.rng.chance(1, 2) {
             peers = &all;
         }

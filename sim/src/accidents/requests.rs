@@ -5,6 +5,7 @@ use tribune_api::diagnosis::Finding;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::QuerySource;
+use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, Reply, join, request};
 
 use super::machine::Requester;
@@ -13,7 +14,7 @@ use super::network::Network;
 impl Network {
     /// Lets a client of this machine write a key.
     pub(super) fn write(&mut self, n: usize, key: u64) {
-        let request = put(format!("/v1/kv/{}", key_name(key)), value(key).into());
+        let request = request(Method::Put, &format!("/v1/kv/{}", key_name(key)), value(key).into());
         self.step_with(n, |it| {
             it.serve(Requester::Writer(key), request, request::Requester::Client);
         });
@@ -26,6 +27,25 @@ impl Network {
         }
     }
 
+    /// Sends a request of the user, who gives up after ten seconds.
+    pub(super) fn ask(&mut self, n: usize, request: OwnedRequest) -> Option<Response> {
+        self.note(n, || {
+            format!("gets {} {}?{}", request.method.name(), request.path, request.query)
+        });
+        self.step_with(n, |it| it.serve(Requester::User, request, request::Requester::Client));
+        let end = self.now + Duration::from_secs(10);
+        while self.response.is_none() && self.now < end {
+            self.run_until(self.now + Duration::from_millis(5));
+        }
+        self.step_with(n, |shell| {
+            shell.cancel(|it| matches!(it, Requester::User));
+            shell.forget(|it| matches!(it, Requester::User));
+        });
+        let response = self.response.take();
+        self.note(n, || format!("answers {:?}", response.as_ref().map(|it| (it.status, &it.body))));
+        response
+    }
+
     /// Submits a call of the operator.
     pub(super) fn operate(&mut self, n: usize, call: Call) {
         self.operator_result = None;
@@ -35,7 +55,7 @@ impl Network {
     /// Sends the request of `tribune operator raft abandon`.
     pub(super) fn abandon(&mut self, n: usize) {
         self.operator_result = None;
-        let request = put("/v1/operator/raft/abandon".to_owned(), Bytes::new());
+        let request = request(Method::Put, "/v1/operator/raft/abandon", Bytes::new());
         self.step_with(n, |it| it.serve(Requester::Operator, request, request::Requester::Client));
     }
 
@@ -60,6 +80,7 @@ impl Network {
             Requester::Operator => {
                 self.operator_result = Some(result.is_ok_and(|it| response(it).status == 200));
             }
+            Requester::User => self.response = Some(result.map_or_else(Response::from, response)),
             Requester::Diagnosis => {
                 if let Ok(Reply::Stats(stats)) = result {
                     self.diagnosis = stats.findings;
@@ -75,11 +96,13 @@ impl Network {
     }
 }
 
-fn put(path: String, body: Bytes) -> OwnedRequest {
+/// A request without a token. `target` is its path and its query.
+pub(super) fn request(method: Method, target: &str, body: Bytes) -> OwnedRequest {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     OwnedRequest {
-        method: Method::Put,
-        path,
-        query: String::new(),
+        method,
+        path: path.to_owned(),
+        query: query.to_owned(),
         token: None,
         body,
         query_source: QuerySource::default(),

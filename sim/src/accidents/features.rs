@@ -5,13 +5,19 @@
 
 use std::sync::LazyLock;
 
+use bytes::Bytes;
 use regex::Regex;
 use tribune_acl::Access;
 use tribune_api::acl::{AgentToken, Mode, Settings};
 use tribune_api::http::{Method, OwnedRequest, Response};
+use tribune_api::plan::Context;
 use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
+use tribune_core::Call;
+use tribune_local::{Reload, ServiceDefinition};
+use tribune_state::kv_history::Rule;
 use tribune_state::restore::{Part, preview};
-use tribune_state::{Format, Snapshot};
+use tribune_state::{Format, Snapshot, mass_failure};
 
 use super::operator::{Checked, Datacenter};
 use super::requests::request;
@@ -29,13 +35,28 @@ enum Procedure {
     Upgrade,
     /// The operator restores the empty cluster by mistake, and then a current backup.
     Restore,
+    /// All servers lose their disks, and the operator restores a current backup.
+    Rebuild,
+    /// The agent reloads a configuration with one more service, and then its former one.
+    Reload,
     /// A caller without a token repeats all requests, in a cluster that denies by default.
     Stranger,
 }
 
 impl Procedure {
-    const ALL: [Self; 5] =
-        [Self::Restart, Self::Wipe, Self::Upgrade, Self::Restore, Self::Stranger];
+    const ALL: [Self; 7] = [
+        Self::Restart,
+        Self::Wipe,
+        Self::Upgrade,
+        Self::Restore,
+        Self::Rebuild,
+        Self::Reload,
+        Self::Stranger,
+    ];
+
+    const fn restores(self) -> bool {
+        matches!(self, Self::Restore | Self::Rebuild)
+    }
 }
 
 /// Runs a seed, which chooses among the transcripts. `keep` says whether to keep the lines.
@@ -47,14 +68,16 @@ pub fn run(seed: u64, transcripts: &[String], keep: bool) -> Outcome {
         let mut user = User::start(datacenter, procedure)?;
         let empty = user.state()?.to_backup();
         let reads = user.play(chosen)?;
-        if procedure == Procedure::Restore {
+        if procedure.restores() {
             user.end_sessions()?;
         }
         let before = user.read_at_rest(&reads, procedure)?;
         match procedure {
             Procedure::Restart => user.restart_all(),
             Procedure::Wipe | Procedure::Upgrade => user.restart_in_turn(procedure),
-            Procedure::Restore => user.restore_twice(&empty),
+            Procedure::Restore => user.restore_after(|it| it.restore(&empty)),
+            Procedure::Rebuild => user.restore_after(User::lose_all_disks),
+            Procedure::Reload => user.reload_twice(),
             Procedure::Stranger => user.play_without_token(chosen),
         }?;
         let after = user.read_at_rest(&reads, procedure)?;
@@ -93,9 +116,7 @@ impl<'a> User<'a> {
             // In transcripts, the agent is `n1`.
             machine.name = machine.name.replace('n', "s").replace("c1", "n1");
             machine.max_format = format;
-            if has_tokens {
-                machine.acl = closed();
-            }
+            configure(&mut machine.context, has_tokens);
         }
         datacenter.converge()?;
         datacenter.pass(5)?;
@@ -164,7 +185,7 @@ impl<'a> User<'a> {
         for request in reads {
             let target = format!("{}?{}", request.path, request.query);
             // The history records a restore.
-            let is_recorded = procedure == Procedure::Restore && target.starts_with("/v1/history");
+            let is_recorded = procedure.restores() && target.starts_with("/v1/history");
             if !STORED.is_match(&target) || VOLATILE.is_match(&target) || is_recorded {
                 continue;
             }
@@ -188,6 +209,13 @@ impl<'a> User<'a> {
     fn restart_in_turn(&mut self, procedure: Procedure) -> Checked {
         for n in self.datacenter.shuffled_servers() {
             self.datacenter.network.crash(n);
+            if procedure == Procedure::Wipe && self.datacenter.rng.chance(1, 2) {
+                // Autopilot may be quicker than the operator.
+                let target = format!("/v1/operator/raft/peer?id={}", self.datacenter.machine(n).id);
+                self.send(request(Method::Delete, &target, Bytes::new()));
+                // A server that the operator has removed stays out for a minute.
+                self.datacenter.pass(10)?;
+            }
             let machine = &mut self.datacenter.network.machines[n];
             machine.max_format = Format::NEWEST;
             if procedure == Procedure::Wipe {
@@ -209,15 +237,42 @@ impl<'a> User<'a> {
         Ok(())
     }
 
-    fn restore_twice(&mut self, empty: &Snapshot) -> Checked {
-        let current = self.state()?.to_backup();
-        for (backup, server) in
-            [empty, &current].into_iter().zip(self.datacenter.shuffled_servers())
-        {
-            self.datacenter.restore_at(server, backup, &Part::ALL)?;
-            let left = preview(&self.state()?, backup, &Part::ALL);
-            let problem = (!left.is_empty()).then(|| format!("a restore leaves {left:?}"));
-            self.datacenter.require("FE-2", problem)?;
+    /// Saves a backup, and restores it after a loss.
+    fn restore_after(&mut self, loss: impl FnOnce(&mut Self) -> Checked) -> Checked {
+        let backup = self.state()?.to_backup();
+        loss(self)?;
+        self.restore(&backup)
+    }
+
+    /// FE-2. After a restore, another one would change nothing.
+    fn restore(&mut self, backup: &Snapshot) -> Checked {
+        let [server, ..] = self.datacenter.shuffled_servers();
+        self.datacenter.restore_at(server, backup, &Part::ALL)?;
+        let left = preview(&self.state()?, backup, &Part::ALL);
+        let problem = (!left.is_empty()).then(|| format!("a restore leaves {left:?}"));
+        self.datacenter.require("FE-2", problem)
+    }
+
+    fn lose_all_disks(&mut self) -> Checked {
+        let servers = self.datacenter.shuffled_servers();
+        for n in servers {
+            self.datacenter.network.crash(n);
+            self.datacenter.network.machines[n].disk.wipe();
+        }
+        for n in servers {
+            self.datacenter.network.start(n);
+        }
+        self.datacenter.pass_up_to(90)?;
+        self.datacenter.converge()
+    }
+
+    fn reload_twice(&mut self) -> Checked {
+        let meta = self.datacenter.machine(self.agent).agent().map(|it| &it.local().config().meta);
+        let former = Reload { meta: meta.expect("the agent runs").clone(), ..Reload::default() };
+        let added = ServiceDefinition { name: "added".to_owned(), ..ServiceDefinition::default() };
+        for reload in [Reload { services: vec![added], ..former.clone() }, former] {
+            self.datacenter.network.operate(self.agent, Call::Reload(reload.into()));
+            self.datacenter.pass_up_to(3)?;
         }
         Ok(())
     }
@@ -240,15 +295,27 @@ impl<'a> User<'a> {
     }
 }
 
-/// The settings of a cluster that denies by default.
-fn closed() -> Settings {
-    Settings {
-        mode: Mode::Enforcing,
-        is_explicit: true,
-        default: Access::Deny,
-        initial_management: Some(MANAGEMENT.into()),
-        tokens: [(AgentToken::Agent, MANAGEMENT.into())].into(),
-        ..Settings::default()
+/// Switches on the features that need a setting. With tokens, the cluster denies by default.
+fn configure(context: &mut Context, has_tokens: bool) {
+    let (minute, hour) = (Duration::from_mins(1), Duration::from_hours(1));
+    context.kv_history = Some(vec![Rule { prefix: "app/".into(), versions_max: 4, age_max: hour }]);
+    context.health_history_max = 16;
+    context.mass_failure = Some(mass_failure::Settings {
+        keeps: true,
+        percent: 50,
+        instances_min: 3,
+        window: minute,
+        duration: minute,
+    });
+    if has_tokens {
+        context.acl = Settings {
+            mode: Mode::Enforcing,
+            is_explicit: true,
+            default: Access::Deny,
+            initial_management: Some(MANAGEMENT.into()),
+            tokens: [(AgentToken::Agent, MANAGEMENT.into())].into(),
+            ..Settings::default()
+        };
     }
 }
 

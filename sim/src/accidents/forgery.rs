@@ -138,7 +138,7 @@ fn edit(bytes: &mut Vec<u8>, item: usize, operation: u8, operand: u8) {
             bytes.splice(start..end, cbor::encode(&number).iter().copied());
         }
         BYTES | TEXT if argument != 0 => {
-            bytes[end + usize::from(operation) % argument as usize] = operand
+            bytes[end + usize::from(operation) % argument as usize] = operand;
         }
         SIMPLE => bytes[start] = [FALSE, TRUE, NULL][usize::from(operand % 3)],
         _ => {}

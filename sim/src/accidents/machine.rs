@@ -29,7 +29,8 @@ pub(super) struct Machine {
     pub(super) expect: Option<u64>,
     pub(super) disk: Disk,
     pub(super) max_format: Format,
-    pub(super) acl: acl::Settings,
+    /// Its settings for requests. A start adds its name and the keys of the cluster.
+    pub(super) context: Context,
     /// The machines in its `retry_join`. `None`: it looks up the name that all agents share.
     pub(super) told: Option<Vec<usize>>,
     /// Whether all traffic from and to it is lost.
@@ -77,7 +78,7 @@ impl Machine {
             expect,
             disk: Disk::default(),
             max_format: Format::NEWEST,
-            acl: acl::Settings::default(),
+            context: Context::new(DATACENTER, ""),
             told: None,
             is_cut_off: false,
             gossip_lost_until: SimTime(0),
@@ -137,14 +138,15 @@ impl Machine {
             server_stabilization_time: Duration::from_secs(1),
             ..tribune_state::Autopilot::default()
         };
-        let mut context = Context { acl: self.acl.clone(), ..Context::new(DATACENTER, &self.name) };
-        if self.is_server() && self.acl.mode != acl::Mode::Off {
+        let mut context = Context { node: self.name.clone(), ..self.context.clone() };
+        if self.is_server() && context.acl.mode != acl::Mode::Off {
             context.cluster_keys = ClusterKeys([ClusterKey([1; 32])].into());
         }
         let agent = tribune_local::Config {
             tagged_addresses: [("lan".to_owned(), address.clone())].into(),
             meta: [(SEGMENT_META.to_owned(), String::new())].into(),
             external_checks: true,
+            check_update_interval: Duration::from_secs(10),
             ..tribune_local::Config::new(&self.name, self.id, &address)
         };
         Config {

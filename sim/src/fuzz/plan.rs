@@ -95,7 +95,11 @@ impl Decoder {
         match kind {
             0..48 => self.now = END.min(self.now + duration(first) / 4).max(self.now),
             48..160 => {
-                self.add_request(kind, target, Rng::new(u16::from_le_bytes([first, second]).into()))
+                self.add_request(
+                    kind,
+                    target,
+                    Rng::new(u16::from_le_bytes([first, second]).into()),
+                );
             }
             160..184 => self.add_link_fault(kind, host, first, second),
             _ => {

@@ -12,18 +12,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn no_procedure_changes_the_answers_of_any_feature() {
     let transcripts = transcripts();
     let (seeds, mut acknowledged) = (depth::seeds(1_000), 0);
-    let mut failures = Vec::new();
     for seed in 0..seeds {
         let outcome = features::run(seed, &transcripts, false);
         acknowledged += outcome.acknowledged;
         if let Some(violation) = outcome.violation {
-            if failures.is_empty() {
-                println!("{}", features::run(seed, &transcripts, true).lines.join("\n"));
-            }
-            failures.push(format!("seed {seed}: {}: {}", violation.id, violation.text));
+            let trace = features::run(seed, &transcripts, true).lines.join("\n");
+            panic!("{trace}\nseed {seed}: {}: {}", violation.id, violation.text);
         }
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(10 * seeds < acknowledged, "only {acknowledged} changes have succeeded");
 }
 

@@ -165,7 +165,7 @@ impl<'a> RecordingClient<'a> {
             11..13 => self.write(vec![(key, Step::Set(value))]),
             13..15 => self.write(vec![(key, cas)]),
             15 => {
-                self.write(vec![(key, self.last_seen[key].map_or(Step::Delete, Step::DeleteCas))])
+                self.write(vec![(key, self.last_seen[key].map_or(Step::Delete, Step::DeleteCas))]);
             }
             16 => self.write(vec![(key, Step::Delete)]),
             17 | 18 => {

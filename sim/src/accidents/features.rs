@@ -1,6 +1,6 @@
 //! The data of all features, through procedures that must lose nothing.
 //!
-//! A user sends the requests of two [transcripts](super::transcript) to a client agent, while servers fail. When the cluster
+//! A user sends the requests of two transcripts to a client agent, while servers fail. When the cluster
 //! is at rest, the user repeats the reads, before and after a procedure. `sim/README.md` has the invariants FE-1 and FE-2.
 
 use std::sync::LazyLock;

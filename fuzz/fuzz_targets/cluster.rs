@@ -6,7 +6,8 @@ use tribune_fuzz::fuzz_target;
 use tribune_sim::fuzz;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Some(it) = fuzz::with_planted_bug(|| fuzz::cluster(bytes, false)).violation {
+    let outcome = fuzz::with_planted_bug(|| fuzz::cluster(bytes, false));
+    if let Some(it) = outcome.expect("the bug can be planted").violation {
         panic!("{} at {}: {}", it.id, it.at, it.text);
     }
 });

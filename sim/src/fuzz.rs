@@ -5,7 +5,7 @@
 
 mod plan;
 
-use tribune_base::bug::{Bug, PLANTABLE};
+use tribune_base::bug::Bug;
 
 pub use crate::accidents::forgery::run as messages;
 use crate::swarm;
@@ -21,19 +21,21 @@ pub fn cluster(input: &[u8], keep: bool) -> Outcome {
     outcome
 }
 
-/// Calls `run` with the bug that `TRIBUNE_BUG` names, if that is set.
+/// Calls `run` with the bug that `TRIBUNE_BUG` names, unless that is unset or empty.
 ///
-/// # Panics
+/// # Errors
 ///
-/// If there is no such bug, or this build cannot plant it.
-pub fn with_planted_bug<T>(run: impl FnOnce() -> T) -> T {
-    let Ok(id) = std::env::var("TRIBUNE_BUG") else { return run() };
-    let bug = Bug::ALL.iter().copied().find(|it| it.id() == id);
-    match bug.filter(|_| PLANTABLE) {
+/// There is no such bug, or this build cannot plant it.
+pub fn with_planted_bug<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    let id = std::env::var("TRIBUNE_BUG").unwrap_or_default();
+    if id.is_empty() {
+        return Ok(run());
+    }
+    match Bug::ALL.iter().copied().find(|it| it.id().eq_ignore_ascii_case(&id)) {
+        None => Err(format!("TRIBUNE_BUG: sim/bugs.md has no bug {id:?}")),
         #[cfg(feature = "planted-bugs")]
-        Some(bug) => tribune_base::bug::with(bug, run),
-        _ => panic!(
-            "TRIBUNE_BUG needs `--features planted-bugs` and a bug of sim/bugs.md, not {id:?}"
-        ),
+        Some(bug) => Ok(tribune_base::bug::with(bug, run)),
+        #[cfg(not(feature = "planted-bugs"))]
+        Some(_) => Err("TRIBUNE_BUG needs a build with `--features planted-bugs`".to_owned()),
     }
 }

@@ -330,7 +330,9 @@ fn execute(task: Task) -> Verdict {
         }
         Task::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
         Task::Replay { file, fuzzer: None, output } => replay(&file, output),
-        Task::Replay { file, fuzzer: Some(target), output } => replay_input(target, &file, output),
+        Task::Replay { file, fuzzer: Some(target), output } => {
+            replay_input(target, &file, output).inspect(|_| eprintln!("No invariant is broken."))
+        }
         Task::Bugs { only, budget, all, write } => {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
@@ -603,7 +605,9 @@ fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> Verdict {
 }
 
 fn replay(file: &Path, output: Output) -> Verdict {
-    let reduced = load(file)?.parse::<ReducedPlan>();
+    let text =
+        load(file).map_err(|it| format!("{it}\nAn input of a fuzz target needs --fuzzer."))?;
+    let reduced = text.parse::<ReducedPlan>();
     let reduced = reduced.map_err(|it| format!("{}: invalid line: {}", file.display(), it.0))?;
     let title = format!("seed {}, reduced", reduced.seed);
     print_run(&world::run(&reduced.plan(), true), output, &title)
@@ -612,7 +616,7 @@ fn replay(file: &Path, output: Output) -> Verdict {
 fn replay_input(target: FuzzTarget, file: &Path, output: Output) -> Verdict {
     let input = fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
     if let FuzzTarget::Cluster = target {
-        let outcome = fuzz::with_planted_bug(|| fuzz::cluster(&input, true));
+        let outcome = fuzz::with_planted_bug(|| fuzz::cluster(&input, true))?;
         return print_run(&outcome, output, &file.display().to_string());
     }
     if output.html.is_some() {

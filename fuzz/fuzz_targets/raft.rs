@@ -186,7 +186,9 @@ impl Cluster {
                     }
                 }
                 Output::Commit(entries) => {
-                    entries.into_iter().for_each(|it| self.apply(at, it));
+                    for entry in entries {
+                        self.apply(at, entry);
+                    }
                 }
                 Output::RoleChanged { role: Role::Leader, term, .. } => {
                     let other = self.leaders.insert(term, id);

@@ -40,7 +40,7 @@ enum Procedure {
     /// The agent reloads a configuration with one more service, and then its former one.
     Reload,
     /// A caller without a token repeats all requests, in a cluster that denies by default.
-    Stranger,
+    Anonymous,
 }
 
 impl Procedure {
@@ -51,7 +51,7 @@ impl Procedure {
         Self::Restore,
         Self::Rebuild,
         Self::Reload,
-        Self::Stranger,
+        Self::Anonymous,
     ];
 
     const fn restores(self) -> bool {
@@ -78,7 +78,7 @@ pub fn run(seed: u64, transcripts: &[String], keep: bool) -> Outcome {
             Procedure::Restore => user.restore_after(|it| it.restore(&empty)),
             Procedure::Rebuild => user.restore_after(User::lose_all_disks),
             Procedure::Reload => user.reload_twice(),
-            Procedure::Stranger => user.play_without_token(chosen),
+            Procedure::Anonymous => user.play_without_token(chosen),
         }?;
         let after = user.read_at_rest(&reads, procedure)?;
         let problem = before.iter().zip(&after).find_map(|(old, new)| difference(old, new));
@@ -109,7 +109,7 @@ struct User<'a> {
 
 impl<'a> User<'a> {
     fn start(datacenter: &'a mut Datacenter, procedure: Procedure) -> Checked<Self> {
-        let has_tokens = procedure == Procedure::Stranger || datacenter.rng.chance(1, 2);
+        let has_tokens = procedure == Procedure::Anonymous || datacenter.rng.chance(1, 2);
         let older = Format(1 + datacenter.rng.below(Format::NEWEST.0 - 1));
         let format = if procedure == Procedure::Upgrade { older } else { Format::NEWEST };
         for machine in &mut datacenter.network.machines {

@@ -17,6 +17,14 @@ fn no_pair_of_accidents_breaks_an_invariant() {
     assert!(seeds / 4 <= halts, "only {halts} servers have halted");
 }
 
+/// In the first seed, the recovered server was replaced under its name. In the second one, it has recovered since.
+#[test]
+fn no_client_agent_follows_what_gossip_has_once_said_about_a_server() {
+    for seed in [9_008_226, 9_003_346] {
+        assert_eq!(accidents::run(seed, false).violation, None, "`sim accidents --seed {seed}`");
+    }
+}
+
 #[test]
 fn more_servers_than_expected_begin_one_cluster() {
     for seed in 0..depth::seeds(1_000) {

@@ -29,7 +29,7 @@ use tribune_gossip::{Identity, Member, Status, Tags};
 
 use super::files::{Files, text};
 use super::generation::{Generation, contested_recovery, restored_at};
-use super::recovery_follower::{Decision, Position, RecoveryFollower};
+use super::recovery_follower::{Decision, Position, RecoveryFollower, ServerJoin};
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::local::LocalSync;
@@ -159,7 +159,7 @@ impl Home {
         }
         self.recovery_follower.set_offer(
             own,
-            member.id,
+            &member.name,
             (!is_own && halt.is_none()).then_some(other),
         );
         let next = own.generation.after_meeting(other);
@@ -169,7 +169,7 @@ impl Home {
 
     pub(crate) fn on_member_gone(&mut self, member: &Member) {
         if let Some(own) = self.stored.position() {
-            self.recovery_follower.set_offer(own, member.id, None);
+            self.recovery_follower.set_offer(own, &member.name, None);
         }
     }
 
@@ -353,8 +353,10 @@ impl Home {
             self.joins.insert(id, Join { offer: Some((tags, outcome.result)), ..join });
             membership.join(cx, PoolKind::Lan, id, own);
         } else if let Some(server) = self.joined_server(membership, &join, &outcome) {
-            match (halt_of(server), Generation::of(&server.tags)) {
-                (None, Some(generation)) => self.recovery_follower.on_join(id, generation),
+            match (ServerTags::of(server), Generation::of(&server.tags)) {
+                (Some(ServerTags { halt: None, address, .. }), Some(announced)) => {
+                    self.recovery_follower.on_join(ServerJoin { id, address, announced });
+                }
                 _ => cx.fail(id, Error::Join(format!("the server {} has halted", server.name))),
             }
         } else {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use tribune_api::error::Error;
 use tribune_base::bug;
-use tribune_base::id::{ClusterId, NodeId};
+use tribune_base::id::ClusterId;
 use tribune_base::time::{Duration, Instant};
 
 use super::generation::Generation;
@@ -29,20 +29,31 @@ use crate::rpc::directory::LAG_MAX;
 /// What a client agent knows about the other generations.
 #[derive(Debug, Default)]
 pub(super) struct RecoveryFollower {
-    /// The generations of their running servers. Where TLS proves roles, each server has confirmed it.
-    offers: BTreeMap<NodeId, Generation>,
+    /// The generations of their running servers. Where TLS proves roles, each server has confirmed it. The keys are names,
+    /// because gossip reports no end of a member whose name a new one takes.
+    offers: BTreeMap<Arc<str>, Generation>,
     /// The clusters that servers have named in their last handshakes, by their addresses.
     handshakes: BTreeMap<Arc<str>, Vec<ClusterId>>,
     /// Whether an operator has abandoned the own generation.
     is_abandoned: bool,
     /// The joins of operators that wait for the current round.
-    joins: Vec<(RequestId, Generation)>,
+    joins: Vec<ServerJoin>,
     round: Option<Round>,
     /// When the next round begins, and when it may at the earliest.
     round_at: Option<Instant>,
     pause_until: Instant,
     /// Whether the own servers had a leader in the last rounds, and the end of the first of those.
     streak: Option<(bool, Instant)>,
+}
+
+/// An operator's join of a server.
+#[derive(Debug)]
+pub(super) struct ServerJoin {
+    pub(super) id: RequestId,
+    /// The address for calls.
+    pub(super) address: String,
+    /// What gossip says about the server. It may still have the tags from before a recovery.
+    pub(super) announced: Generation,
 }
 
 /// One question to each server.
@@ -81,10 +92,10 @@ impl Position {
 
 impl RecoveryFollower {
     /// A server runs in another generation, or with `None` no longer does.
-    pub(super) fn set_offer(&mut self, own: Position, id: NodeId, offer: Option<Generation>) {
+    pub(super) fn set_offer(&mut self, own: Position, name: &str, offer: Option<Generation>) {
         match offer {
-            Some(generation) => _ = self.offers.insert(id, generation),
-            None => _ = self.offers.remove(&id),
+            Some(generation) => _ = self.offers.insert(name.into(), generation),
+            None => _ = self.offers.remove(name),
         }
         if self.successor(own, None).is_some() {
             self.schedule();
@@ -122,8 +133,8 @@ impl RecoveryFollower {
     }
 
     /// An operator has joined a server of another generation, and gets the reply after a round.
-    pub(super) fn on_join(&mut self, id: RequestId, generation: Generation) {
-        self.joins.push((id, generation));
+    pub(super) fn on_join(&mut self, join: ServerJoin) {
+        self.joins.push(join);
         self.round_at = Some(Instant::START);
     }
 
@@ -184,12 +195,14 @@ impl RecoveryFollower {
 
     fn answer_joins(&mut self, cx: &mut Cx, round: &Round) -> Option<Decision> {
         let mut decision = None;
-        for (id, generation) in std::mem::take(&mut self.joins) {
+        for ServerJoin { id, address, announced } in std::mem::take(&mut self.joins) {
             if round.has_leader {
                 cx.fail(id, Error::Join(JOIN_REFUSAL.to_owned()));
             } else {
                 cx.reply(id, ());
-                decision = Some(Decision::Follow(generation));
+                let named =
+                    self.handshakes.get(&*address).and_then(|it| announced.recovered_as(it));
+                decision = Some(Decision::Follow(named.unwrap_or(announced)));
             }
         }
         decision

@@ -250,9 +250,16 @@ impl Datacenter {
             let backup = self.state(second).expect("it leads").to_backup();
             self.restore_at(second, &backup, &[Part::Autopilot])?;
         } else {
+            // A script joins at once, while gossip still has the tags from before the restart.
+            let is_scripted = self.rng.chance(1, 2);
             for client in self.clients.clone() {
-                self.expect_advice(client, "split_cluster", "tribune join")?;
+                if !is_scripted {
+                    self.expect_advice(client, "split_cluster", "tribune join")?;
+                }
                 self.join(client, second)?;
+            }
+            for client in self.clients.clone() {
+                self.expect_write_at(client, "ID-12")?;
             }
         }
         self.replace_all(&[first, third]);

@@ -85,8 +85,10 @@ impl Detection {
             return;
         }
         let member = it.agent.members().find(|it| *it.name == *name);
-        let alive =
-            member.map(|it| matches!(it.status, MemberStatus::Alive | MemberStatus::Leaving));
+        let alive = member.map(|it| {
+            matches!(it.status, MemberStatus::Alive | MemberStatus::Leaving)
+                && !it.tags.contains_key("halted")
+        });
         let status = check.status;
         let matches = match alive {
             Some(alive) => alive == (status == Status::Passing),

@@ -14,7 +14,7 @@ use tribune_raft::{
 };
 
 fuzz_target!(|bytes: &[u8]| {
-    tribune_sim::fuzz::with_planted_bug(|| run(bytes));
+    tribune_sim::fuzz::with_planted_bug(|| run(bytes)).expect("the bug can be planted");
 });
 
 fn run(bytes: &[u8]) {

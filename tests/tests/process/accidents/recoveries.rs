@@ -46,6 +46,12 @@ fn split(network: &Network) -> Datacenter {
             finding(agent, "split_cluster").contains("raft abandon")
         });
     }
+    // Each agent shows the findings of all servers, so the leader itself may not know yet.
+    for server in &all.servers[1..] {
+        eventually("the server has decided", || {
+            server.data().join("raft/status/contested").exists()
+        });
+    }
     expect_keys(&all.client, "majority");
     all
 }
@@ -57,11 +63,6 @@ fn a_recovery_of_a_server_that_was_cut_off_takes_nothing_from_the_majority() {
     let mut all = split(&network);
     let declined = all.client.data().join("identity/declined-recovery");
     eventually("the client agent has decided", || declined.exists());
-    for server in &all.servers[1..] {
-        eventually("the server has decided", || {
-            server.data().join("raft/status/contested").exists()
-        });
-    }
     all.servers[1..].iter_mut().for_each(Agent::kill);
     restart(&mut all.client);
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);

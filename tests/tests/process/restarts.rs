@@ -44,6 +44,8 @@ fn with_known_names() -> Datacenter {
     for name in NAMES {
         eventually(name, || resolve(&all.client, name) == (0, 1));
     }
+    // Unlike a view, a last answer is saved only after the servers have described its token.
+    eventually("the query is saved", || file_has(&all.client, r#"PreparedQuery("q")"#));
     all
 }
 

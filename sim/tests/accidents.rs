@@ -17,6 +17,12 @@ fn no_pair_of_accidents_breaks_an_invariant() {
     assert!(seeds / 4 <= halts, "only {halts} servers have halted");
 }
 
+/// The old and the new machine of a client agent refute each other up to the same incarnation.
+#[test]
+fn a_copy_stops_although_it_has_the_incarnation_of_its_original() {
+    assert_eq!(accidents::run(9_016_102, false).violation, None);
+}
+
 /// In the first seed, the recovered server was replaced under its name. In the second one, it has recovered since.
 #[test]
 fn no_client_agent_follows_what_gossip_has_once_said_about_a_server() {

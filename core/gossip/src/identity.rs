@@ -36,6 +36,7 @@ use tribune_base::{bug, cbor};
 
 use crate::exchange::Purpose;
 use crate::member::{Identity, Record, State, StateVersion, Tags};
+use crate::member_table::Slot;
 use crate::message::{Alive, Text};
 use crate::output::Refusal;
 use crate::pool::Pool;
@@ -206,6 +207,19 @@ impl Pool {
             }
         }
         verdict
+    }
+
+    /// Two processes with one id can refute each other up to the same incarnation. Neither message then replaces the
+    /// other, and digests cover no address. So the rule is applied to a tie too, for the sake of its [`Sighting`].
+    pub(crate) fn judge_tie(&mut self, slot: Slot, claim: &Alive) {
+        let Record { member, state, .. } = self.members.get(slot);
+        if state.is_live()
+            && (member.id, member.incarnation) == (claim.id, claim.incarnation)
+            && member.addr != claim.addr
+            && let Some(claimant) = claim.identity()
+        {
+            self.judge(claim, &claimant, Source::Hearsay);
+        }
     }
 
     /// Reports news of this member's id at another address.

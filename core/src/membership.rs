@@ -260,6 +260,13 @@ impl Membership {
         self.lan.join_members(now, addrs);
     }
 
+    /// The same in any pool.
+    pub(crate) fn join_pool(&mut self, now: Instant, pool: PoolKind, addrs: Vec<SocketAddr>) {
+        if let Some(pool) = self.pool_mut(pool) {
+            pool.join_members(now, addrs);
+        }
+    }
+
     /// Whether no other member of a pool is alive.
     pub(crate) fn is_alone(&self, pool: PoolKind) -> Result<bool, Error> {
         self.pool(pool).map(Gossip::is_alone)

@@ -363,7 +363,7 @@ impl Server {
     pub(crate) fn on_call(
         &mut self,
         cx: &mut Cx,
-        membership: &Membership,
+        membership: &mut Membership,
         local: &mut LocalSync,
         (id, peer): (IncomingId, &Peer),
         call: Call,

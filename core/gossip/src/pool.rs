@@ -64,6 +64,8 @@ pub struct Pool {
     pub(crate) broadcasts: Broadcasts,
     pub(crate) vivaldi: Vivaldi,
     pub(crate) peer_coordinates: BTreeMap<Slot, PeerCoordinate>,
+    /// See [`Pool::has_answered`].
+    pub(crate) answered: BTreeSet<Slot>,
     pub(crate) counters: Counters,
     pub(crate) identities: Identities,
     pub(crate) join_addresses: Option<JoinAddresses>,
@@ -139,6 +141,7 @@ impl Pool {
             join_addresses: None,
             vivaldi: Vivaldi::default(),
             peer_coordinates: BTreeMap::new(),
+            answered: BTreeSet::new(),
             clock: Clock::default(),
             events: Events::default(),
             queries: Queries::default(),
@@ -291,6 +294,12 @@ impl Pool {
     /// It stays alive as long as other members pass on its answers.
     pub fn is_silent(&self, name: &str) -> bool {
         self.members.find(name).is_some_and(|it| self.members.get(it).silent)
+    }
+
+    /// Whether the member of this name has itself answered any probe or join of this member.
+    #[doc(hidden)]
+    pub fn has_answered(&self, name: &str) -> bool {
+        self.members.find(name).is_some_and(|it| self.answered.contains(&it))
     }
 
     /// Whether the member of this name is suspected.

@@ -166,6 +166,9 @@ impl Pool {
     }
 
     pub(crate) fn set_silent(&mut self, slot: Slot, silent: bool) {
+        if !silent {
+            self.answered.insert(slot);
+        }
         // A change copies a record that is shared.
         if self.members.at(slot).is_some_and(|it| it.silent != silent) {
             self.members.edit(slot, |it| it.silent = silent);

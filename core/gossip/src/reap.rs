@@ -60,6 +60,7 @@ impl Pool {
         self.clear_suspicion(slot);
         self.gone.remove(&slot);
         self.peer_coordinates.remove(&slot);
+        self.answered.remove(&slot);
         self.members.remove(slot);
     }
 

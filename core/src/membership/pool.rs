@@ -220,6 +220,11 @@ impl Gossip {
         self.pool.is_silent(name)
     }
 
+    /// Whether the member with this name has itself answered this agent since its start.
+    pub(crate) fn has_answered(&self, name: &str) -> bool {
+        self.pool.has_answered(name)
+    }
+
     pub(crate) fn has_keys(&self) -> bool {
         self.encryption != Encryption::Off
     }

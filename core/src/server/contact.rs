@@ -4,8 +4,8 @@
 //! does not gossip with most voters. Its pool then says nothing about other nodes.
 //!
 //! The cause may be a key that was replaced while the server was down. Keys have no versions, so the majority decides:
-//! a server that is cut off takes the keys of one that is not. TLS has to prove that both are servers. Just after an
-//! operator's command it takes none, because that might undo the command.
+//! a server that is cut off takes the keys of one that most voters have answered. TLS has to prove that both are servers.
+//! Just after an operator's command it takes none, because that might undo the command.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use tribune_base::bug;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::Status;
+use tribune_gossip::{Member, Status};
 
 use super::consensus::Consensus;
 use crate::cx::Cx;
@@ -118,21 +118,28 @@ impl GossipContact {
     pub(super) fn on_call(
         &mut self,
         cx: &mut Cx,
-        (membership, consensus): (&Membership, &Consensus),
+        (membership, consensus): (&mut Membership, &Consensus),
         (id, peer): (IncomingId, &Peer),
         (pool, origin): (PoolKind, Option<ClusterId>),
     ) {
         let is_own = peer.role == Role::Server && origin.or(cx.origin) == cx.origin;
         if is_own
             && cx.security().proves_roles()
-            && has_majority(cx, (membership, pool), consensus, true)
+            && let Ok(gossip) = membership.pool(pool)
             // It may take many probes to get to each voter.
-            && membership.pool(pool).is_ok_and(|it| !it.misses_responses())
+            && !gossip.misses_responses()
         {
-            self.execute(cx, pool, KeyringOperation::List, Job::Answer(id));
-        } else {
-            cx.push(Output::Respond { to: id, result: Err(RpcError::Denied) });
+            let voters = gossiping_voters(cx, (membership, pool), consensus, true);
+            let (proven, untried): (Vec<_>, Vec<_>) =
+                voters.into_iter().partition(|it| gossip.has_answered(&it.name));
+            if is_majority(consensus, proven.len()) {
+                return self.execute(cx, pool, KeyringOperation::List, Job::Answer(id));
+            }
+            // After a restart, this server may know the voters only from a member that has both keys.
+            let addrs = untried.iter().map(|it| it.addr).collect();
+            membership.join_pool(cx.now(), pool, addrs);
         }
+        cx.push(Output::Respond { to: id, result: Err(RpcError::Denied) });
     }
 
     /// Another server has sent its keys.
@@ -220,19 +227,36 @@ impl GossipContact {
 /// Whether most voters are alive in a pool. `directly`: not only because other members pass on their answers.
 fn has_majority(
     cx: &Cx,
-    (membership, kind): (&Membership, PoolKind),
+    pool: (&Membership, PoolKind),
     consensus: &Consensus,
     directly: bool,
 ) -> bool {
-    let (Ok(pool), raft) = (membership.pool(kind), consensus.raft()) else { return false };
-    let gossips = |id: ServerId| {
-        let Some(name) = cx.directory.own_server(id).map(|it| it.name()) else { return false };
+    pool.0.pool(pool.1).is_ok()
+        && is_majority(consensus, gossiping_voters(cx, pool, consensus, directly).len())
+}
+
+/// Whether this server and so many other voters are a majority.
+fn is_majority(consensus: &Consensus, others: usize) -> bool {
+    let (id, configuration) = (consensus.raft().id(), consensus.raft().configuration());
+    configuration.voters.len() < 2 * (others + usize::from(configuration.voters.contains_key(&id)))
+}
+
+/// The other voters that are alive in a pool.
+fn gossiping_voters<'a>(
+    cx: &Cx,
+    (membership, kind): (&'a Membership, PoolKind),
+    consensus: &Consensus,
+    directly: bool,
+) -> Vec<&'a Member> {
+    let (Ok(pool), raft) = (membership.pool(kind), consensus.raft()) else { return Vec::new() };
+    let gossiping = |id: ServerId| {
+        let name = cx.directory.own_server(id)?.name();
         let name = if kind == PoolKind::Wan { cx.config().wan_name(name) } else { name.to_owned() };
-        pool.member(&name).is_some_and(|it| it.status == Status::Alive)
-            && !(pool.doubts(cx.now(), &name) || directly && pool.is_silent(&name))
+        let is_doubted = pool.doubts(cx.now(), &name) || directly && pool.is_silent(&name);
+        pool.member(&name).filter(|it| it.status == Status::Alive && !is_doubted)
     };
-    let voters = raft.configuration().voters.keys();
-    voters.len() < 2 * voters.filter(|it| **it == raft.id() || gossips(**it)).count()
+    let others = raft.configuration().voters.keys().filter(|it| **it != raft.id());
+    others.filter_map(|it| gossiping(*it)).collect()
 }
 
 fn may_lack_keys(

@@ -118,6 +118,12 @@ fn registrations_that_exceed_the_log_limit_are_retried_soon() {
     });
 }
 
+/// A server that has missed the new key restarts, and learns of the voters from one that still sends with the old key.
+#[test]
+fn a_server_gives_its_gossip_keys_away_only_after_most_voters_have_answered_it() {
+    run(&Plan::in_mode(Mode::Secure, 9_105_791, None, None));
+}
+
 /// The first agent has the new gossip key but sends with the old one. The second one keeps the old key too, so it
 /// passes on the probes of the first, to which the servers look alive.
 fn plan_with_two_missed_commands(seed: u64) -> Plan {

@@ -73,7 +73,7 @@ impl World {
         let mut liveness = self.oracles.primary.liveness;
         let leads = self.leader().is_some_and(|it| self.healed.contains(&it));
         if leads && !liveness.probed {
-            (liveness.probed, liveness.backlog) = (true, self.backlog());
+            (liveness.probed, liveness.backlog) = (true, self.backlog() + self.snapshot_transfer());
             self.probe();
         }
         // The leader from before the heal may have lost its quorum. When it steps down, the time starts
@@ -124,6 +124,22 @@ impl World {
         let bytes: usize = lens.map(|it| it.min(window_bytes_max)).sum();
         let round_trips = (messages / window_messages_max).max(bytes / window_bytes_max);
         Duration::from_millis(40) * round_trips as u32
+    }
+
+    /// How long the leader may take to send its snapshot to a healed server, which the quorum may need. Some plans allow
+    /// only half a kilobyte for each read of the disk and round trip.
+    fn snapshot_transfer(&self) -> Duration {
+        let raft_of = |n: usize| self.hosts[n].agent().map(|it| it.raft());
+        let Some((n, leader)) = self.leader().and_then(|it| Some((it, raft_of(it)?))) else {
+            return Duration::ZERO;
+        };
+        let servers = self.healed.iter().filter(|it| **it < self.plan.servers);
+        if servers.filter_map(|it| raft_of(*it)).all(|it| leader.base().index <= it.last().index) {
+            return Duration::ZERO;
+        }
+        let snapshot = self.disks[n].read(leader.snapshot().last, 0, u64::MAX);
+        let (len, knobs) = (snapshot.map_or(0, |it| it.0.len() as u64), &self.plan.knobs);
+        (knobs.disk_max + knobs.latency_max * 2) * len.div_ceil(knobs.raft.chunk_len_max) as u32
     }
 
     /// Lets the last client test the recovery: it sends some writes, and then reads each key.

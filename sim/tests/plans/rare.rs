@@ -2,7 +2,7 @@
 
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome::{self, Done, Unknown};
-use tribune_sim::plan::{Change, Direction, FOREVER, Fault, Item, Plan, Target};
+use tribune_sim::plan::{Change, Direction, FOREVER, Fault, Item, Mode, Plan, Target};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_sim::world::Operation;
 use tribune_state::kv_history::Rule;
@@ -36,6 +36,11 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
         plan.items = vec![restore(3_990); 200];
         run(&plan);
     }
+}
+
+#[test]
+fn writes_may_wait_for_a_snapshot_that_is_sent_in_small_chunks() {
+    run(&Plan::in_mode(Mode::Open, 9_108_774, None, None));
 }
 
 /// The servers restart during a write. The agent's namesake reaches them first, so they refuse the agent.

@@ -89,6 +89,8 @@ pub(crate) struct Server {
     own_moves: ServerMoves,
     /// The end of the log at the start.
     first_last: LogId,
+    /// The greatest end that the log has had since. A new leader can replace that end by older entries.
+    greatest_last: LogId,
     halt: Halt,
     generations: Generations,
     comparisons: Comparisons,
@@ -117,6 +119,7 @@ impl Server {
             moves: Moves::default(),
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
             first_last: consensus.raft().last(),
+            greatest_last: consensus.raft().last(),
             halt: Halt::new(cx, files, &mut consensus, local),
             generations: Generations::new(cx, files),
             comparisons: Comparisons::new(cx, files),

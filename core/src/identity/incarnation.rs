@@ -20,7 +20,7 @@ pub(crate) enum Incarnation {
     Client(#[n(0)] u64),
     #[n(1)]
     Server {
-        /// The end of its log.
+        /// The greatest end that its log has had in this process.
         #[n(0)]
         last: LogId,
         /// Whether that log has the server at the address of this process.
@@ -96,11 +96,11 @@ impl ServerMoves {
         }
     }
 
-    pub(crate) fn lineage(&self, raft: &raft::Node, local: &LocalSync) -> Lineage {
+    pub(crate) fn lineage(&self, last: LogId, local: &LocalSync) -> Lineage {
         // A full disk must not keep the server from its group.
         let is_durable =
             local.services().is_settled(self.change).saved || local.save_error.is_some();
-        Lineage { last: raft.last(), addresses: self.addresses.clone(), is_durable }
+        Lineage { last, addresses: self.addresses.clone(), is_durable }
     }
 }
 

@@ -20,13 +20,13 @@ impl Server {
             return Incarnation::Server { last: self.first_last, is_configured: false };
         }
         Incarnation::Server {
-            last: self.raft().last(),
+            last: self.greatest_last,
             is_configured: is_configured(cx, self.raft()),
         }
     }
 
     pub(crate) fn lineage(&self, local: &LocalSync) -> Lineage {
-        self.own_moves.lineage(self.raft(), local)
+        self.own_moves.lineage(self.greatest_last, local)
     }
 
     /// Whether this server has no leader, and its periodic check is due.

@@ -25,6 +25,7 @@ use crate::rpc::{Committed, RpcError};
 impl Server {
     /// The next output of Raft.
     pub(crate) fn poll_raft(&mut self) -> Option<raft::Output> {
+        self.greatest_last = self.greatest_last.max(self.raft().last());
         self.consensus.poll_output()
     }
 

@@ -270,11 +270,14 @@ fn may_lack_keys(
         && !bug!(I03)
 }
 
-/// The addresses of the other members of the Raft configuration.
+/// The addresses of the other members of the Raft configuration. After a move, one of them may also have the address
+/// that it lists for this server.
 fn members<'a>(cx: &'a Cx, consensus: &'a Consensus) -> impl Iterator<Item = SocketAddr> {
-    let others =
-        consensus.raft().configuration().members().filter(|it| *it != consensus.raft().id());
-    others.filter_map(|it| cx.directory.address(it)?.parse().ok())
+    let (id, configuration) = (consensus.raft().id(), consensus.raft().configuration());
+    let former = configuration.address(id).filter(|it| *it != cx.config().rpc_address());
+    let others = configuration.members().filter(move |it| *it != id);
+    let others = others.filter_map(|it| cx.directory.address(it)?.parse().ok());
+    others.chain(former.and_then(|it| it.parse().ok()))
 }
 
 /// Whether each side has the primary key of the other.

@@ -49,6 +49,7 @@ def catalog(lab: Meter, n: int) -> Rows:
     yield Row("checks-of-rack", FLAT, after_flap(f"{state}/any?node-meta=rack:r9"))
     yield Row("metrics", FLAT, after_flap("/v1/agent/metrics"))
     yield Row("diagnose", LINEAR, after_flap("/v1/operator/diagnose"))
+    yield Row("summaries", LINEAR, after_flap("/v1/internal/ui/services", 2))
     yield Row("page-services", LINEAR, after_flap("/ui/dc1/services"))
     yield Row("page-nodes", LINEAR, after_flap("/ui/dc1/nodes"))
     yield Row("page-search", LINEAR, after_flap("/ui/dc1/search?q=app-17"))

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_acl::{Caller, Resource, Visibility};
+use tribune_base::hash::fnv1a;
 use tribune_state::{
     Check, HealthInstance, Node, Reader, Service, Snapshot, Status, Topic, catalog,
 };
 
-use crate::ask::distinct;
 use crate::endpoint::Endpoint;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
 use crate::filter::Rows;
@@ -64,14 +64,16 @@ impl Evaluate for Query {
                 None => return Ok(Answer::absent()),
             },
             Self::Services(selection) => {
-                // Each spelling of a name has its own summary.
-                let mut by_name = BTreeMap::<_, Vec<_>>::new();
-                let names = distinct(rows.services().1.into_keys().map(catalog::fold));
-                let all = names.iter().flat_map(|it| rows.health_from(it, Default::default()));
-                for it in all.filter(|it| selection.accepts(it, cx.steps)) {
-                    by_name.entry(&it.service.name).or_default().push(it);
+                // Each spelling of a name has its own summary. Hashes are quicker to compare than names.
+                let mut by_name = BTreeMap::new();
+                for it in rows.all_health().filter(|it| selection.accepts(it, cx.steps)) {
+                    let summary =
+                        by_name.entry((fnv1a(it.service.name.as_bytes()), &it.service.name));
+                    summary.or_insert_with(|| ServiceSummary::new(it.service)).add(&it);
                 }
-                cx.json(&by_name.into_values().map(ServiceSummary).collect::<Vec<_>>())
+                let mut summaries: Vec<_> = by_name.into_values().collect();
+                summaries.sort_unstable_by_key(|it| &it.first.name);
+                cx.json(&summaries)
             }
         };
         Ok(json.into())
@@ -105,35 +107,59 @@ object! { NodeSummary<'_>, it =>
     "Checks": it.checks,
 }
 
-/// Invariant: there is at least one instance.
-struct ServiceSummary<'a>(Vec<HealthInstance<'a>>);
+/// The totals of a service.
+struct ServiceSummary<'a> {
+    first: &'a Service,
+    nodes: Vec<&'a String>,
+    tags: Distinct<'a>,
+    destinations: Distinct<'a>,
+    sources: Distinct<'a>,
+    /// The number of checks with each status.
+    checks: [usize; 4],
+}
+
+/// The distinct values that are not empty, or `None` if there are none.
+type Distinct<'a> = Option<BTreeSet<&'a String>>;
 
 impl<'a> ServiceSummary<'a> {
-    /// The distinct values of all instances, or `None` if there are none.
-    fn union<I: IntoIterator<Item = &'a String>>(
-        &self,
-        values: impl Fn(&'a Service) -> I,
-    ) -> Option<BTreeSet<&'a String>> {
-        let all = self.0.iter().flat_map(|it| values(it.service));
-        let all: BTreeSet<_> = all.filter(|it| !it.is_empty()).collect();
-        (!all.is_empty()).then_some(all)
+    const fn new(first: &'a Service) -> Self {
+        Self {
+            first,
+            nodes: Vec::new(),
+            tags: None,
+            destinations: None,
+            sources: None,
+            checks: [0; 4],
+        }
     }
 
-    fn count(&self, status: Status) -> usize {
-        self.0.iter().flat_map(|it| &it.checks).filter(|it| it.status == status).count()
+    fn add(&mut self, HealthInstance { node, service, checks }: &HealthInstance<'a>) {
+        self.nodes.push(&node.name);
+        extend(&mut self.tags, &service.tags);
+        extend(&mut self.destinations, service.mesh.as_ref().map(|it| &it.destination));
+        extend(&mut self.sources, service.meta.as_ref().and_then(|it| it.get("external-source")));
+        for check in checks {
+            self.checks[check.status as usize] += 1;
+        }
+    }
+}
+
+fn extend<'a>(all: &mut Distinct<'a>, values: impl IntoIterator<Item = &'a String>) {
+    for value in values.into_iter().filter(|it| !it.is_empty()) {
+        all.get_or_insert_default().insert(value);
     }
 }
 
 object! { ServiceSummary<'_>, it =>
-    "Kind"?: *it.0[0].service.kind,
-    "Name": it.0[0].service.name,
-    "Tags": it.union(|it| &it.tags),
-    "Nodes": it.0.iter().map(|it| &it.node.name).collect::<Vec<_>>(),
-    "InstanceCount": it.0.len(),
-    "ProxyFor"?: it.union(|it| it.mesh.as_ref().map(|it| &it.destination)),
-    "ChecksPassing": it.count(Status::Passing),
-    "ChecksWarning": it.count(Status::Warning),
-    "ChecksCritical": it.count(Status::Critical),
-    "ExternalSources": it.union(|it| it.meta.as_ref()?.get("external-source")),
+    "Kind"?: *it.first.kind,
+    "Name": it.first.name,
+    "Tags": it.tags,
+    "Nodes": it.nodes,
+    "InstanceCount": it.nodes.len(),
+    "ProxyFor"?: it.destinations,
+    "ChecksPassing": it.checks[Status::Passing as usize],
+    "ChecksWarning": it.checks[Status::Warning as usize],
+    "ChecksCritical": it.checks[Status::Critical as usize],
+    "ExternalSources": it.sources,
     "GatewayConfig": Raw("{}"),
 }

@@ -145,6 +145,28 @@ impl<'a> Reader<'a> {
         self.instances_from(name, from).map(|(entry, service)| entry.health(service))
     }
 
+    /// The instances of all services with their health, by node and id. That is the order in which they are stored, so it
+    /// is much faster than to read one service after the other. Their topic is [`Topic::All`].
+    #[doc(hidden)]
+    pub fn all_health(self) -> impl Iterator<Item = HealthInstance<'a>> {
+        self.state.catalog.nodes.values().flat_map(move |entry| {
+            let of_node: Vec<_> = entry.checks.of_service("").collect();
+            let mut of_services: Vec<&Check> = entry.checks.values().map(|it| &**it).collect();
+            of_services.retain(|it| !it.is_of_node());
+            of_services.sort_by_key(|it| &it.service_id);
+            let services = entry.services.values().filter(move |it| {
+                self.sees(Resource::Service, &it.name)
+                    && self.sees(Resource::Node, &entry.node.name)
+            });
+            services.map(move |service| {
+                let first = of_services.partition_point(|it| it.service_id < service.id);
+                let own = of_services[first..].iter().take_while(|it| it.service_id == service.id);
+                let checks = of_node.iter().chain(own).copied().collect();
+                HealthInstance { node: &entry.node, service, checks }
+            })
+        })
+    }
+
     /// The instances of a service, from a position on.
     pub fn service_from(self, name: &str, from: Position) -> impl Iterator<Item = Instance<'a>> {
         self.instances_from(name, from)

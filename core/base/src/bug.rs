@@ -359,6 +359,10 @@ catalogue! {
     G11 "another address can take over the name of a live member" Planted;
     G12 "packets of other pools are accepted" Planted;
     G13 "events are delivered again, and their times do not advance the clock" Planted;
+    G14 "a server believes reports that a client has failed" Planted;
+    G15 "a server takes a refutation that others pass on for an answer" Planted;
+    G16 "a probe of a client asks no server" Planted;
+    G17 "a blocked client declares clients dead that it has never reached" Planted;
 
     I01 "a leader that is cut off from gossip marks nodes as failed" Planted;
     I02 "a copy of an agent takes its id without a question to the original" Planted;

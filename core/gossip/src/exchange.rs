@@ -12,6 +12,7 @@ use tribune_base::time::Instant;
 use crate::codec::{self, VERSION};
 use crate::identity::{Dispute, Sighting, Source, Verdict};
 use crate::member_table::Slot;
+use crate::message::Message;
 use crate::output::{ExchangeId, JoinError, Output, Refusal};
 use crate::pool::Pool;
 use crate::state::alive;
@@ -32,6 +33,12 @@ pub(crate) enum Purpose {
     Ask(Dispute),
     /// To find out whether the cluster at this address expects this member.
     Expects { addr: SocketAddr },
+}
+
+impl Purpose {
+    pub(crate) fn is_ping(&self, number: u64) -> bool {
+        matches!(self, Self::Ping { seq, .. } if *seq == number)
+    }
 }
 
 impl Pool {
@@ -166,6 +173,7 @@ impl Pool {
                 let result = response.and_then(|it| self.on_sync_response(addr, it, true));
                 if result.is_ok() {
                     self.declare_presence();
+                    self.tell_servers(self.me, &Message::Alive(alive(self.local())));
                     let joined = self.members.iter().find(|it| it.1.member.addr == addr);
                     if let Some(slot) = joined.map(|it| it.0) {
                         self.set_silent(slot, false);
@@ -189,9 +197,13 @@ impl Pool {
                 let acked = response == Ok(StreamMessage::Ack { seq, me: None });
                 if acked {
                     self.set_silent(slot, false);
+                    self.on_verified(seq);
                 }
-                if acked && self.probe.as_ref().is_some_and(|it| it.seq == seq) {
-                    self.end_probe();
+                self.on_probe_stream_ended(slot, seq, acked);
+                match self.probe.as_mut().filter(|it| it.seq == seq) {
+                    Some(_) if acked => self.end_probe(),
+                    Some(probe) => probe.has_stream_failed = true,
+                    None => {}
                 }
             }
         }
@@ -239,9 +251,16 @@ impl Pool {
         let id = ExchangeId(self.exchange_serial);
         self.exchanges.insert(id, purpose);
         let request = request.to_bytes(&self.config.pool);
-        // A member that has moved waits for the end of a question.
-        let timeout =
-            self.config.exchange_timeout / if matches!(purpose, Purpose::Ask(_)) { 4 } else { 1 };
+        let timeout = match purpose {
+            // A member that has moved waits for the end of a question.
+            Purpose::Ask(_) => self.config.exchange_timeout / 4,
+            // A blocked client has one for each probe.
+            Purpose::Ping { .. } => self.config.exchange_timeout / 2,
+            Purpose::Join { .. }
+            | Purpose::Compare { .. }
+            | Purpose::Push
+            | Purpose::Expects { .. } => self.config.exchange_timeout,
+        };
         self.counters.exchanges_begun += 1;
         self.counters.exchange_bytes_sent += request.len() as u64;
         self.outputs.push_back(Output::Exchange { id, to, request, timeout });

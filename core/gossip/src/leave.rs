@@ -112,6 +112,7 @@ impl Pool {
         for to in self.pick(RECEIVERS_MAX, |_, it| it.state.is_live()) {
             self.send(to, std::slice::from_ref(&message));
         }
+        self.tell_servers(self.me, &message);
         self.broadcast(Some(Subject::member(&self.name.clone())), &message);
     }
 

@@ -37,6 +37,12 @@
 //! In addition, Lamport times order the intents of members to stay or to leave. A dead member that
 //! intended to leave has left, and has not failed.
 //!
+//! # Servers
+//!
+//! In the pool of a datacenter, members whose tag `role` is `consul` are servers, and the others are clients. Servers
+//! verify the failures of clients, and clients need not reach each other: see `verification` and `blocked`. In a pool
+//! without servers, all members are equal.
+//!
 //! # Packets
 //!
 //! Messages about members spread in the packets of the failure detector, and in additional packets while
@@ -51,6 +57,7 @@
 #![forbid(unsafe_code)]
 
 mod awareness;
+mod blocked;
 mod broadcast;
 pub mod codec;
 mod config;
@@ -75,6 +82,7 @@ mod state;
 mod stream;
 mod suspicion;
 mod timer;
+mod verification;
 
 pub use config::{Config, WAN};
 pub use identity::{ORIGIN_TAG, Sighting};

@@ -185,6 +185,12 @@ impl fmt::Display for Status {
     }
 }
 
+impl Tags {
+    pub(crate) fn has_server_role(&self) -> bool {
+        self.get("role").is_some_and(|it| &**it == "consul")
+    }
+}
+
 impl Deref for Tags {
     type Target = BTreeMap<Arc<str>, Arc<str>>;
 

@@ -28,6 +28,8 @@ pub struct MemberTable {
     free: Vec<Slot>,
     names: Tree<Arc<str>, Slot>,
     ids: Tree<NodeId, Slot>,
+    /// The members with the role of a server.
+    servers: Vec<Slot>,
     /// The number of members that are alive or suspect.
     live: usize,
     /// A digest of the members in each bucket of names. Two members have equal digests if they know
@@ -46,6 +48,7 @@ impl Default for MemberTable {
             free: Vec::new(),
             names: Tree::default(),
             ids: Tree::default(),
+            servers: Vec::new(),
             live: 0,
             digests: Arc::new([0; BUCKETS]),
         }
@@ -79,6 +82,7 @@ impl MemberTable {
         self.live += usize::from(record.state.is_live());
         self.toggle(bucket(name), fingerprint(&record));
         *self.place(slot) = Some(record);
+        self.update_role(slot);
         slot
     }
 
@@ -92,6 +96,7 @@ impl MemberTable {
         if self.ids.get(&member.id) == Some(&slot) {
             self.ids.remove(&member.id);
         }
+        self.servers.retain(|it| *it != slot);
         self.free.push(slot);
         member
     }
@@ -114,6 +119,26 @@ impl MemberTable {
         self.live = self.live + usize::from(is_live) - usize::from(was_live);
         self.toggle(bucket, before ^ after);
         result
+    }
+
+    /// Call this after a change of the tags of a member.
+    pub(crate) fn update_role(&mut self, slot: Slot) {
+        self.servers.retain(|it| *it != slot);
+        if self.get(slot).member.tags.has_server_role() {
+            self.servers.push(slot);
+        }
+    }
+
+    pub(crate) fn servers(&self) -> impl Iterator<Item = Slot> {
+        self.servers.iter().copied()
+    }
+
+    pub(crate) const fn has_servers(&self) -> bool {
+        !self.servers.is_empty()
+    }
+
+    pub(crate) fn is_server(&self, slot: Slot) -> bool {
+        self.servers.contains(&slot)
     }
 
     /// The member in a slot that is in use.

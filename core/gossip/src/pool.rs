@@ -12,6 +12,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 
 use crate::awareness::Awareness;
+use crate::blocked::Reachability;
 use crate::broadcast::{Broadcasts, Subject};
 use crate::codec::{self, PacketError, Received};
 use crate::config::Config;
@@ -31,6 +32,7 @@ use crate::query::Queries;
 use crate::state::EarlyUpdate;
 use crate::suspicion::Suspicion;
 use crate::timer::Timers;
+use crate::verification::Verifications;
 
 /// One member of one pool. See the [crate documentation](crate) for the contract.
 ///
@@ -58,6 +60,8 @@ pub struct Pool {
     /// Invariant: the deadlines of `suspicions`.
     pub(crate) suspicion_deadlines: BTreeSet<(Instant, Slot)>,
     pub(crate) relays: VecDeque<Relay>,
+    pub(crate) verifications: Verifications,
+    pub(crate) reachability: Reachability,
     /// Messages about members from before their first `Alive` message.
     pub(crate) early_updates: BTreeMap<Arc<str>, EarlyUpdate>,
     pub(crate) queries: Queries,
@@ -132,6 +136,8 @@ impl Pool {
             awareness,
             probe: None,
             relays: VecDeque::new(),
+            verifications: Verifications::default(),
+            reachability: Reachability::default(),
             seq,
             broadcasts: Broadcasts::default(),
             exchanges: BTreeMap::new(),
@@ -253,6 +259,7 @@ impl Pool {
             changed
         });
         if changed {
+            self.members.update_role(self.me);
             self.broadcast_alive();
             self.report(Change::Update, self.me);
             self.follow_own_cluster();
@@ -360,16 +367,30 @@ impl Pool {
     pub(crate) fn send(&mut self, to: SocketAddr, messages: &[Message]) {
         let has_queued = !self.broadcasts.is_empty();
         let budget = self.config.packet_budget();
-        let mut packet =
-            Vec::with_capacity(if has_queued { GOSSIP_LEN_USUAL } else { PACKET_LEN_USUAL });
-        codec::begin(&mut packet, &self.config.pool);
-        self.identities.cluster.inspect(|it| codec::put_cluster(&mut packet, *it));
-        messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
+        let capacity = if has_queued { GOSSIP_LEN_USUAL } else { PACKET_LEN_USUAL };
+        let mut packet = self.begin_packet(capacity, messages);
         if has_queued {
             let transmits_max = self.config.transmits_max(self.members.live());
             self.broadcasts.fill(&mut packet, budget, transmits_max);
         }
         self.put_packet(to, packet.into());
+    }
+
+    /// Sends a packet with only these messages. Queued ones are sent a limited number of times, and would be wasted on
+    /// a member that is probably dead, or that hears from all others.
+    pub(crate) fn send_alone(&mut self, to: SocketAddr, messages: &[Message]) {
+        let packet = self.begin_packet(PACKET_LEN_USUAL, messages);
+        if packet.len() <= self.config.packet_budget() {
+            self.put_packet(to, packet.into());
+        }
+    }
+
+    fn begin_packet(&self, capacity: usize, messages: &[Message]) -> Vec<u8> {
+        let mut packet = Vec::with_capacity(capacity);
+        codec::begin(&mut packet, &self.config.pool);
+        self.identities.cluster.inspect(|it| codec::put_cluster(&mut packet, *it));
+        messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
+        packet
     }
 
     pub(crate) fn put_packet(&mut self, to: SocketAddr, bytes: Bytes) {
@@ -450,6 +471,7 @@ impl Pool {
     pub(crate) fn check_invariants(&self) {
         debug_assert_eq!(self.members.live() + self.gone.len(), self.members.len());
         debug_assert_eq!(self.suspicions.len(), self.suspicion_deadlines.len());
+        self.verifications.check_invariants();
         debug_assert!(self.relays.len() <= self.config.relays_max);
         debug_assert!(self.early_updates.len() <= self.config.early_updates_max);
     }

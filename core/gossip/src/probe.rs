@@ -1,5 +1,6 @@
 //! The failure detector: each member pings one other member after the other. If one does not respond,
-//! other members ping it too (SWIM, section 3.1), and it gets a ping over a stream.
+//! other members ping it too (SWIM, section 3.1), and it gets a ping over a stream. For a client, one of these members
+//! is a server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) struct Probe {
     nacks: u32,
     /// Whether the probe was repeated after a stall of this member.
     repeated: bool,
+    /// Whether the ping over a stream has ended without an answer.
+    pub(crate) has_stream_failed: bool,
 }
 
 /// A probe for another member, which has sent a `PingReq`.
@@ -83,6 +86,7 @@ impl Pool {
             nacks_wanted: 0,
             nacks: 0,
             repeated: false,
+            has_stream_failed: false,
         });
         self.counters.probes += 1;
         self.ping(slot, self.seq);
@@ -99,19 +103,23 @@ impl Pool {
     }
 
     fn ping(&mut self, slot: Slot, seq: u64) {
-        let record = self.members.get(slot);
-        let (addr, target) = (record.member.addr, Text::from(&*record.member.name));
-        let ping = Message::Ping { seq, target };
-        if record.state == State::Suspect && self.config.lifeguard {
-            // Tell a suspected member at once (Lifeguard, section 3.C). The message precedes the ping,
-            // so that the ack can refute it.
-            let (name, from) = (Text::from(&*record.member.name), Text::from(&*self.name));
-            let incarnation = record.member.incarnation;
-            let suspect = Message::Suspect(SuspectMessage { incarnation, name, from });
-            self.send(addr, &[suspect, ping]);
-        } else {
-            self.send(addr, &[ping]);
-        }
+        self.send(self.members.get(slot).member.addr, &self.ping_messages(slot, seq));
+    }
+
+    /// A suspected member is told so at once (Lifeguard, section 3.C). That message precedes the ping, so that the ack
+    /// can refute it.
+    pub(crate) fn ping_messages(&self, slot: Slot, seq: u64) -> Vec<Message> {
+        let target = Text::from(&*self.members.get(slot).member.name);
+        let suspect = self.suspect_message(slot).filter(|_| self.config.lifeguard);
+        suspect.into_iter().chain([Message::Ping { seq, target }]).collect()
+    }
+
+    /// The network may lose or block packets, but not streams.
+    pub(crate) fn ping_over_stream(&mut self, slot: Slot, seq: u64) {
+        let member = &self.members.get(slot).member;
+        let (target, cluster) = (Text::from(&*member.name), self.identities.cluster);
+        let ping = StreamMessage::Ping { seq, target, cluster, asks_identity: None };
+        self.begin_exchange(member.addr, Purpose::Ping { seq, slot }, &ping);
     }
 
     /// Asks other members to ping the target when the direct ping has timed out, and ends the probe at its
@@ -136,7 +144,15 @@ impl Pool {
         let (nack, target) = (self.config.lifeguard, Text::from(&*probe.name));
         self.counters.probes_indirect += 1;
         let count = self.config.indirect_checks;
-        let others = self.pick(count, |it, record| it != slot && record.state == State::Alive);
+        let mut others = self.pick(count, |it, record| it != slot && record.state == State::Alive);
+        // Their missing nacks would count against this member.
+        if self.is_out_of_sight(slot) {
+            others.clear();
+        }
+        if !self.members.is_server(slot) && !bug!(G16) {
+            let server = self.pick_server().filter(|it| !others.contains(it));
+            others.extend(server);
+        }
         for to in &others {
             let target = target.clone();
             self.send(*to, &[Message::PingReq { seq, target, addr, nack }]);
@@ -144,10 +160,9 @@ impl Pool {
         if let Some(probe) = &mut self.probe {
             probe.nacks_wanted = if nack { others.len() as u32 } else { 0 };
         }
-        // The network may lose or block packets, but not streams.
-        let cluster = self.identities.cluster;
-        let ping = StreamMessage::Ping { seq, target, cluster, asks_identity: None };
-        self.begin_exchange(addr, Purpose::Ping { seq, slot }, &ping);
+        if self.members.at(slot).is_some_and(|it| *it.member.name == *target) {
+            self.ping_over_stream(slot, seq);
+        }
     }
 
     fn fail_probe(&mut self) {
@@ -162,12 +177,13 @@ impl Pool {
             let incarnation = self.members.get(probe.slot).member.incarnation;
             let me = self.name.clone();
             self.on_suspect(&probe.name, incarnation, &me, None);
+            self.report_suspicion(probe.slot);
         }
     }
 
     pub(crate) fn set_silent(&mut self, slot: Slot, silent: bool) {
         if !silent {
-            self.answered.insert(slot);
+            self.on_direct_answer(slot);
         }
         // A change copies a record that is shared.
         if self.members.at(slot).is_some_and(|it| it.silent != silent) {
@@ -289,12 +305,17 @@ impl Pool {
             let (slot, is_relayed) = (probe.slot, probe.indirect && probe.addr != from);
             // Only a direct response to a ping that was sent once measures a round trip.
             let direct = probe.addr == from && !probe.repeated;
+            let has_stream_failed = probe.has_stream_failed;
             if let (true, Some(coordinate)) = (direct, coordinate) {
                 self.on_distance(slot, coordinate, self.now.since(probe.sent_at));
             }
             self.set_silent(slot, is_relayed);
+            if is_relayed {
+                self.on_relayed_answer(slot, seq, has_stream_failed);
+            }
             return self.end_probe();
         }
+        self.on_verified(seq);
         let Some(at) = self.relays.iter().position(|it| it.seq == seq) else { return };
         let relay = self.relays.remove(at).expect("`position` has found it");
         self.send(relay.origin, &[Message::Ack { seq: relay.origin_seq, coordinate: None }]);

@@ -38,6 +38,11 @@ impl Pool {
         if self.leaving.has_begun() {
             return;
         }
+        if self.is_blocked()
+            && let Some(server) = self.pick_server()
+        {
+            return self.compare_with(server);
+        }
         let last = self.last_compared;
         let other =
             self.pick(1, |_, it| it.state == State::Alive && Some(it.member.addr) != last).pop();
@@ -60,6 +65,7 @@ impl Pool {
             ltimes: self.ltimes(),
             digests: self.members.digests().to_vec(),
             events_known: self.events.known(),
+            is_blocked: self.is_blocked().then_some(true),
         }))
     }
 
@@ -67,6 +73,7 @@ impl Pool {
     pub(crate) fn on_sync(&mut self, sync: &Sync) -> StreamMessage {
         self.witness(sync.ltimes);
         self.merge(&sync.me, true);
+        self.on_blocked_report(&sync.me.alive.name, sync.is_blocked == Some(true));
         let differing = differing(self.members.digests(), &sync.digests);
         let mut entries = self.entries_in(&differing, |_| true);
         self.add_previous_entry(&sync.me, &mut entries);
@@ -119,6 +126,7 @@ impl Pool {
                 added += usize::from(self.merge(entry, false));
             }
         }
+        self.take_failures(&me, &entries);
         if join && !self.config.replay_events {
             self.events.begin_after(ltimes[1]);
         }
@@ -134,6 +142,23 @@ impl Pool {
             self.begin_exchange(addr, Purpose::Push, &push);
         }
         Ok(added)
+    }
+
+    /// A blocked client believes the failures of clients that a server lists. It would get no confirmations of its
+    /// suspicions.
+    fn take_failures(&mut self, sender: &Entry, entries: &[Entry]) {
+        let is_server = |this: &Self, name| {
+            this.members.find(name).is_some_and(|it| this.members.is_server(it))
+        };
+        if !self.is_blocked() || !is_server(self, &sender.alive.name) {
+            return;
+        }
+        for entry in entries.iter().filter(|it| it.state == State::Dead) {
+            let Alive { name, incarnation, .. } = &entry.alive;
+            if self.is_suspect(name) && !is_server(self, name) && !self.is_intrusion(entry) {
+                self.on_dead(name, *incarnation, &sender.alive.name, None);
+            }
+        }
     }
 
     /// A member of another cluster has answered at `addr`. Returns why it cannot be joined.
@@ -193,6 +218,9 @@ impl Pool {
         }
         if self.is_intrusion(entry) {
             return false;
+        }
+        if own {
+            self.on_own_word(alive);
         }
         let me = self.name.clone();
         let mut new = false;

@@ -61,6 +61,8 @@ impl Pool {
         self.gone.remove(&slot);
         self.peer_coordinates.remove(&slot);
         self.answered.remove(&slot);
+        self.verifications.forget(slot);
+        self.reachability.forget(slot);
         self.members.remove(slot);
     }
 

@@ -46,7 +46,7 @@ fn is_server(identity: &Identity) -> bool {
         let node = identity.name.strip_suffix(dc).and_then(|it| it.strip_suffix('.'));
         !dc.is_empty() && node.is_some_and(|it| !it.is_empty())
     };
-    tag("role") == Some("consul") && tag("dc").is_some_and(named)
+    identity.tags.has_server_role() && tag("dc").is_some_and(named)
 }
 
 impl Pool {
@@ -138,6 +138,8 @@ impl Pool {
             it.update_status();
             (returned, changed)
         });
+        self.members.update_role(slot);
+        self.verify_refutation(slot);
         if returned {
             self.gone.remove(&slot);
             self.report(Change::Join, slot);
@@ -232,6 +234,36 @@ impl Pool {
         let suspicion = Suspicion::new(self.now, fnv1a(from.as_bytes()), wanted, min, max);
         self.suspicion_deadlines.insert((suspicion.deadline(), slot));
         self.suspicions.insert(slot, suspicion);
+        self.begin_verification(slot);
+    }
+
+    fn set_suspicion_deadline(&mut self, slot: Slot, deadline: Instant) {
+        let Some(suspicion) = self.suspicions.get_mut(&slot) else { return };
+        self.suspicion_deadlines.remove(&(suspicion.deadline(), slot));
+        suspicion.set_deadline(deadline);
+        self.suspicion_deadlines.insert((deadline, slot));
+    }
+
+    /// A client has failed its verification. Its suspicion expires now, if it has waited only for that.
+    pub(crate) fn resume_suspicion(&mut self, slot: Slot) {
+        if self.suspicions.get(&slot).is_some_and(|it| it.deadline() == Instant::NEVER) {
+            self.set_suspicion_deadline(slot, self.now);
+        }
+    }
+
+    /// The message that this member suspects another one, if it does.
+    pub(crate) fn suspect_message(&self, slot: Slot) -> Option<Message> {
+        let Record { member, state, .. } = self.members.get(slot);
+        let (name, from) = (Text::from(&*member.name), Text::from(&*self.name));
+        let message = SuspectMessage { incarnation: member.incarnation, name, from };
+        (*state == State::Suspect).then_some(Message::Suspect(message))
+    }
+
+    /// Tells the servers that this member suspects a client, if it does.
+    pub(crate) fn report_suspicion(&mut self, slot: Slot) {
+        if let Some(message) = self.suspect_message(slot) {
+            self.tell_servers(slot, &message);
+        }
     }
 
     /// Ends the suspicion of a member, if there is one.
@@ -246,6 +278,16 @@ impl Pool {
         while let Some((deadline, slot)) = self.suspicion_deadlines.first().copied()
             && deadline <= self.now
         {
+            if self.verifications.is_undecided(slot) {
+                self.set_suspicion_deadline(slot, Instant::NEVER);
+                continue;
+            }
+            if self.is_out_of_sight(slot) {
+                let again = self.now + self.config.suspicion_min(self.members.live());
+                self.set_suspicion_deadline(slot, again);
+                self.report_suspicion(slot);
+                continue;
+            }
             let Member { name, incarnation, .. } = &self.members.get(slot).member;
             let (name, incarnation, me) = (name.clone(), *incarnation, self.name.clone());
             self.counters.declared_failed += 1;
@@ -277,6 +319,10 @@ impl Pool {
         if new <= self.members.get(slot).version() {
             return;
         }
+        if !left && self.members.get(slot).state.is_live() && self.verifies() {
+            self.on_suspect(name, incarnation, from, None);
+            return self.set_suspicion_deadline(slot, self.now);
+        }
         self.mark_dead(slot, new);
         self.spread_suspect_or_dead(Message::Dead, name, incarnation, from, received);
     }
@@ -284,6 +330,7 @@ impl Pool {
     /// Marks a member as dead or left.
     pub(crate) fn mark_dead(&mut self, slot: Slot, version: StateVersion) {
         self.clear_suspicion(slot);
+        self.verifications.on_dead(slot);
         let now = self.now;
         let (before, after) = self.members.edit(slot, |it| {
             let before = it.member.status;
@@ -352,6 +399,7 @@ impl Pool {
     pub(crate) fn broadcast_alive(&mut self) {
         let alive = Message::Alive(alive(self.local()));
         self.broadcast(Some(Subject::member(&self.name.clone())), &alive);
+        self.tell_servers(self.me, &alive);
     }
 
     fn spread_suspect_or_dead(

@@ -92,6 +92,9 @@ pub(crate) struct Sync {
     /// Times and hashes of the events that the sender has.
     #[n(4)]
     pub(crate) events_known: Vec<(LTime, u64)>,
+    /// Whether the sender is a client that cannot reach other ones: see `blocked`.
+    #[n(5)]
+    pub(crate) is_blocked: Option<bool>,
 }
 
 /// The members that the receiver of a [`Sync`] knows, in the buckets whose digests differ.

@@ -51,6 +51,10 @@ impl Suspicion {
         self.deadline = self.deadline + by;
     }
 
+    pub(crate) const fn set_deadline(&mut self, deadline: Instant) {
+        self.deadline = deadline;
+    }
+
     /// When the suspected member is declared dead.
     pub(crate) const fn deadline(&self) -> Instant {
         self.deadline

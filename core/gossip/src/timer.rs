@@ -51,13 +51,15 @@ impl Pool {
         self.on_stall(now.since(due));
         self.continue_probe();
         self.continue_relays();
+        self.continue_verifications();
         self.expire_suspicions();
         if self.timers.probe <= now {
             self.begin_probe();
         }
         if self.timers.push_pull <= now {
             // Random intervals, so that members that started together do not stay in step.
-            let every = self.config.push_pull_every(self.members.live());
+            let usual = self.config.push_pull_every(self.members.live());
+            let every = if self.is_blocked() { self.blocked_sync_interval() } else { usual };
             self.timers.push_pull = now + every / 2 + self.rng.up_to(every);
             self.begin_push_pull();
         }
@@ -89,7 +91,7 @@ impl Pool {
         if !self.relays.is_empty() {
             next = next.min(self.relay_deadline());
         }
-        next.min(self.queries.deadline())
+        next.min(self.queries.deadline()).min(self.verifications.deadline())
     }
 
     /// Schedules the next gossip if there are messages to spread.

@@ -82,6 +82,12 @@ impl Agent {
         self.membership.lan().members()
     }
 
+    /// Whether this server gets no answer from a member that its pool has as alive.
+    #[doc(hidden)]
+    pub fn is_unreachable(&self, name: &str) -> bool {
+        self.membership.lan().is_unreachable(name)
+    }
+
     /// Whether a request is a blocking query that waits for a change of the data, and not for a leader or a
     /// quorum.
     pub fn is_parked(&self, id: RequestId) -> bool {

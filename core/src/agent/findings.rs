@@ -17,6 +17,7 @@ impl Agent {
         findings.extend(self.copies.finding(cx.now()));
         findings.extend(self.recovery.finding(cx.now()));
         findings.extend(self.lookups.finding(cx));
+        findings.extend(membership.lan().blocked_finding());
         if let Some(server) = server {
             findings.extend(server.findings(cx, membership));
             findings.extend(self.problems.of_clients(cx, membership));

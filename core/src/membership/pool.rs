@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_api::agent::{Counter, Member as ShownMember, MemberStatus, PoolStats};
 use tribune_api::coordinate::NodeCoordinate;
+use tribune_api::diagnosis::{self, Finding};
 use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
 use tribune_base::bug;
@@ -223,6 +224,20 @@ impl Gossip {
     /// Whether the member with this name has itself answered this agent since its start.
     pub(crate) fn has_answered(&self, name: &str) -> bool {
         self.pool.has_answered(name)
+    }
+
+    /// Whether this server gets no answer from the client agent with this name, which others have as alive.
+    pub(crate) fn is_unreachable(&self, name: &str) -> bool {
+        self.pool.is_unreachable(name)
+    }
+
+    /// That the network separates client agents, as far as this agent knows.
+    pub(crate) fn blocked_finding(&self) -> Option<Finding> {
+        let own = self.pool.is_blocked().then(|| self.local());
+        let blocked = own.into_iter().chain(self.pool.blocked_clients());
+        let mut names: Vec<_> = blocked.map(|it| &it.name).collect();
+        names.sort_unstable();
+        (!names.is_empty()).then(|| diagnosis::gossip_blocked(&names))
     }
 
     pub(crate) fn has_keys(&self) -> bool {

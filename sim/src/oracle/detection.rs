@@ -89,6 +89,7 @@ impl Detection {
             matches!(it.status, MemberStatus::Alive | MemberStatus::Leaving)
                 && !it.tags.contains_key("halted")
         });
+        let alive = alive.map(|alive| alive && !it.agent.is_unreachable(name));
         let status = check.status;
         let matches = match alive {
             Some(alive) => alive == (status == Status::Passing),

@@ -35,6 +35,8 @@ pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 pub use own::engine_unreachable;
+#[doc(hidden)]
+pub use own::gossip_blocked;
 pub use services::{DownServices, OutageTracker, has_lost_all_instances};
 
 /// The problems that an agent has found.

@@ -3,7 +3,7 @@
 //! | a member | in the catalog |
 //! | --- | --- |
 //! | is alive | its node, with `serfHealth` passing; for a server also the service `consul` |
-//! | has failed, or is a server that has halted | its node, with `serfHealth` critical |
+//! | has failed, answers no ping of the leader, or is a server that has halted | its node, with `serfHealth` critical |
 //! | has left, or is forgotten by the pool | nothing |
 //! | is a server of another cluster | nothing |
 //!
@@ -165,7 +165,9 @@ impl CatalogSync {
         }
         self.awaited.remove(&fold(&member.name));
         let successor = successor(leader.consensus.raft(), leader.replica.view(), member);
-        let entry = match member.status {
+        let is_unreachable = leader.membership.lan().is_unreachable(&member.name);
+        let status = if is_unreachable { MemberStatus::Failed } else { member.status };
+        let entry = match status {
             _ if let Some(node) = successor => failure_of_successor(leader, node, member),
             _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
             MemberStatus::Alive | MemberStatus::Leaving if is_hint(leader, member) => {
@@ -180,7 +182,7 @@ impl CatalogSync {
             MemberStatus::None => None,
         };
         if let Some(entry) = entry
-            && (member.status != MemberStatus::Failed || self.believes_silence(leader))
+            && (status != MemberStatus::Failed || self.believes_silence(leader))
         {
             self.propose(leader, entry);
         }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::quota;
 
-use super::Severity::{Critical, Warning};
+use super::Severity::{Critical, Notice, Warning};
 use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report, bridge};
 use crate::memory::Purpose;
 use crate::sort;
@@ -46,7 +46,10 @@ impl Journal {
             }
             None => findings.extend(self.refused(now, node)),
         }
-        findings.extend(self.packets(node, process));
+        // The probes of a blocked client agent need a detour too.
+        if server.is_some() || findings.iter().all(|it| it.kind != GOSSIP_BLOCKED) {
+            findings.extend(self.packets(node, process));
+        }
         findings.extend(gossip_key(node, &recent));
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
@@ -168,6 +171,20 @@ impl Journal {
         Some(Warning.finding("backup_failed", node, problem, advice))
     }
 }
+
+/// That these client agents reach the servers, but not most other client agents.
+pub fn gossip_blocked(nodes: &[impl AsRef<str>]) -> Finding {
+    let problem = format!(
+        "The network blocks gossip between client agents: {} cannot reach many others. Their services and sessions \
+         are safe. But they get events late, and while all servers are down, they miss the failures of other machines.",
+        super::list(nodes)
+    );
+    let advice = "If that is not intended, open ports.serf_lan for TCP and UDP between all agents. This notice \
+                  ends some minutes later.";
+    Notice.finding(GOSSIP_BLOCKED, "", problem, advice)
+}
+
+const GOSSIP_BLOCKED: &str = "gossip_blocked";
 
 /// That `node` cannot follow the engine of its containers.
 pub fn engine_unreachable(node: &str, error: &str) -> Finding {

@@ -5,7 +5,8 @@
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::pool::measure::Setting;
-use tribune_sim::pool::swarm;
+use tribune_sim::pool::storm::Storm;
+use tribune_sim::pool::{fleet, swarm};
 
 /// GO-3 limits false detections, but does not forbid them, because a lossy network may drop all packets
 /// of a probe. None of 1,500 runs has one, and one in 1,000 is allowed.
@@ -25,6 +26,25 @@ fn no_seed_breaks_an_invariant() {
     }
     assert!(failed.is_empty(), "{failed:?}");
     assert!(false_deaths <= seeds / 1_000, "{false_deaths} runs with false deaths");
+}
+
+#[test]
+fn servers_keep_the_clients_that_they_reach_and_fail_the_others() {
+    let seeds = 0..depth::seeds(100);
+    let failed: Vec<_> = seeds.filter_map(|seed| Some((seed, fleet::run(seed)?))).collect();
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_storm_ends_and_fails_no_other_client() {
+    let in_time = |time: Option<Duration>| time.is_some_and(|it| it.as_secs() < 60);
+    for storm in [Storm::Start, Storm::Death, Storm::Partition, Storm::Restarts] {
+        let measured = storm.run(0, 200, Duration::from_secs(20));
+        let has_losses = matches!(storm, Storm::Death | Storm::Partition);
+        assert_eq!(in_time(measured.out), has_losses, "{storm:?}: {measured:?}");
+        assert!(in_time(measured.back) && measured.wrongly_failed == 0, "{storm:?}: {measured:?}");
+    }
 }
 
 #[test]
@@ -70,7 +90,7 @@ mod planted {
     use tribune_gossip::codec::VERSION;
     use tribune_gossip::message::{Message, SuspectMessage, Text};
     use tribune_gossip::{Config, MemberTable, Status, Tags};
-    use tribune_sim::pool::{Network, identity, swarm};
+    use tribune_sim::pool::{Network, fleet, identity, swarm};
 
     #[test]
     #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -93,6 +113,13 @@ mod planted {
             if !bug::with(planted, breaks_a_scenario) {
                 seeds.find(planted.id(), 0..150, |seed| bug::violation_with(planted, seed, run));
             }
+        }
+        let of_servers =
+            [(Bug::G14, "GO-9"), (Bug::G15, "GO-10"), (Bug::G16, "GO-11"), (Bug::G17, "GO-11")];
+        for (planted, id) in of_servers {
+            seeds.find(planted.id(), 0..150, |seed| {
+                bug::violation_with(planted, seed, fleet::run).filter(|it| it.id == id)
+            });
         }
         seeds.finish();
         assert!(!breaks_a_scenario(), "a scenario fails without a planted bug");

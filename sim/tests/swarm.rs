@@ -151,7 +151,6 @@ fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
     let cases: &[(Bug, Mode, Kind, &str)] = &[
         (Bug::R52, Open, damages, "LV-3"),
         (Bug::R53, Open, damages, "RI-4"),
-        (Bug::M11, Tokens, |it| it.has(|it| matches!(it, Fault::Rotate { .. })), "RI-17"),
         (Bug::M12, Tokens, |it| it.has(|it| matches!(it, Fault::Move { .. })), "JN-1"),
         (Bug::M13, Secure, |it| it.has(|it| matches!(it, Fault::Stop { .. })), "ST-2"),
         (Bug::M14, Secure, leaves, "ST-4"),

@@ -166,3 +166,40 @@ fn a_server_gets_no_vote_while_it_repairs_its_log() {
         assert_votes_at_its_address(&world, &server);
     });
 }
+
+/// Whether all five servers vote at each moment, while two of them exchange their addresses.
+fn keep_their_votes_in_an_exchange_of_addresses() -> bool {
+    let mut world = World::of(5);
+    world.run(secs(5));
+    let leader = world.leader().unwrap();
+    let followers: Vec<_> = world.names().into_iter().filter(|it| *it != leader).collect();
+    let (one, other) = (&followers[0], &followers[1]);
+    world.stop(one);
+    world.stop(other);
+    world.exchange_addresses(one, other);
+    for name in [one, other] {
+        world.start(name);
+        world.join(name, &leader);
+    }
+    for _ in 0..1_000 {
+        world.run(Duration::from_millis(10));
+        if world.configuration(&leader).voters.len() != 5 {
+            return false;
+        }
+    }
+    assert_votes_at_its_address(&world, one);
+    assert_votes_at_its_address(&world, other);
+    true
+}
+
+#[test]
+fn servers_that_exchange_their_addresses_keep_their_votes() {
+    assert!(keep_their_votes_in_an_exchange_of_addresses());
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_removes_a_server_which_has_moved_is_detected() {
+    use tribune_base::bug::{Bug, with};
+    assert!(!with(Bug::M11, keep_their_votes_in_an_exchange_of_addresses));
+}

@@ -25,6 +25,7 @@ use tribune_sim::fuzz;
 use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
+use tribune_sim::pool::storm::{self, Storm};
 use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::{Summary, Swarm, cpu_time, processors, thread_time};
 use tribune_sim::turmoil::scenarios;
@@ -213,7 +214,7 @@ struct GossipArguments {
     /// The number of members that crash in each run.
     #[arg(long, default_value_t = 3)]
     crashes: usize,
-    /// The number of seconds before the first crash.
+    /// The number of seconds before the first crash, or after a storm.
     #[arg(long, default_value_t = 60)]
     quiet: u64,
     /// Measure all settings of the project's gossip page. Write the page to this file, and a plot to
@@ -223,6 +224,9 @@ struct GossipArguments {
     /// Run this number of seeds with random faults in small pools instead, and report violations.
     #[arg(long)]
     swarm: Option<u64>,
+    /// Measure these faults of many clients instead, in pools with three servers.
+    #[arg(long, value_delimiter = ',')]
+    storm: Vec<Storm>,
 }
 
 #[derive(clap::Args)]
@@ -533,6 +537,9 @@ fn gossip(arguments: &GossipArguments) -> Verdict {
     if let Some(seeds) = arguments.swarm {
         return gossip_swarm(seeds);
     }
+    if !arguments.storm.is_empty() {
+        return storms(&arguments.storm, &arguments.nodes, Duration::from_secs(arguments.quiet));
+    }
     let GossipArguments { loss, slow, seeds, crashes, .. } = *arguments;
     let (quiet, lifeguard) = (Duration::from_secs(arguments.quiet), !arguments.no_lifeguard);
     let setting = |&nodes| Setting { nodes, loss, slow, lifeguard, quiet, crashes, seeds };
@@ -553,6 +560,22 @@ fn gossip(arguments: &GossipArguments) -> Verdict {
     save(arguments.write.as_deref(), || measure::page(&rows))?;
     save(plot.as_deref(), || measure::plot(&rows))?;
     Ok(true)
+}
+
+fn storms(storms: &[Storm], sizes: &[usize], quiet: Duration) -> Verdict {
+    if sizes.iter().any(|it| *it < 10) {
+        return Err("a storm needs at least 10 members".into());
+    }
+    let (bar, mut rows) = (bar((storms.len() * sizes.len()) as u64), Vec::new());
+    for &storm in storms {
+        for &members in sizes {
+            rows.push((storm, members, storm.run(0, members, quiet)));
+            bar.inc(1);
+        }
+    }
+    bar.finish_and_clear();
+    println!("{}", storm::table(&rows));
+    Ok(rows.iter().all(|it| it.2.wrongly_failed == 0))
 }
 
 fn gossip_swarm(seeds: u64) -> Verdict {

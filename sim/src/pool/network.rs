@@ -127,6 +127,10 @@ pub struct Network {
     pub oracle: Oracle,
     /// Broken one-way links, as pairs of sender and receiver.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// The hosts from this number on reach only those before it.
+    separated_from: usize,
+    /// The oracle gets the outputs only of the hosts before this number.
+    observed: usize,
     /// The events, each with the number of its host.
     heap: Heap<(usize, Event)>,
     now: Instant,
@@ -144,6 +148,8 @@ impl Network {
             timings: Vec::new(),
             oracle: Oracle::default(),
             blocked: BTreeSet::new(),
+            separated_from: usize::MAX,
+            observed: usize::MAX,
             heap: Heap::new(),
             now: Instant::START,
             rng: Rng::stream(seed, "network"),
@@ -188,6 +194,15 @@ impl Network {
         host
     }
 
+    pub(super) const fn separate_from(&mut self, host: usize) {
+        self.separated_from = host;
+    }
+
+    /// The oracle's memory grows with the square of the observed hosts.
+    pub(super) const fn observe_only(&mut self, hosts: usize) {
+        self.observed = hosts;
+    }
+
     /// Returns the simulated time.
     pub const fn now(&self) -> Instant {
         self.now
@@ -228,7 +243,7 @@ impl Network {
         self.start(host, MemberTable::default());
     }
 
-    fn start(&mut self, host: usize, members: MemberTable) {
+    pub(super) fn start(&mut self, host: usize, members: MemberTable) {
         let now = self.now;
         let it = &mut self.hosts[host];
         assert!(it.pool.is_none(), "the member already runs");
@@ -383,7 +398,9 @@ impl Network {
                 | Output::Query(_)
                 | Output::Answer { .. }
                 | Output::QueryEnded { .. }) => {
-                    self.oracle.observe(host, &self.hosts, &other, self.now);
+                    if host < self.observed {
+                        self.oracle.observe(host, &self.hosts, &other, self.now);
+                    }
                 }
             }
         }
@@ -451,6 +468,7 @@ impl Network {
 
     fn reachable(&self, from: usize, to: usize) -> bool {
         self.hosts[from].group == self.hosts[to].group
+            && from.min(to) < self.separated_from
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
     }
 

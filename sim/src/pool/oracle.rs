@@ -42,6 +42,8 @@ pub struct Oracle {
     /// Whether to check the whole state of a member after each of its steps. This is slow in large
     /// pools.
     pub thorough: bool,
+    /// Each server that has found a client unreachable, with that client.
+    pub(super) unreachable: Vec<(usize, usize)>,
     truths: Vec<Truth>,
     by_name: BTreeMap<Arc<str>, usize>,
     /// The incarnation in which the observer last saw the subject fail or leave, by observer and
@@ -210,6 +212,10 @@ impl Oracle {
         if self.find(by, &member.name).is_none() {
             let text = format!("member {by} sees {}, which belongs to another pool", member.name);
             return self.violate("GO-4", now, text);
+        }
+        let is_unreachable = |it: &Pool| it.is_unreachable(&member.name);
+        if *change == Change::Update && hosts[by].pool.as_ref().is_some_and(is_unreachable) {
+            self.unreachable.push((by, of));
         }
         let alive = matches!(change, Change::Join | Change::Update);
         let was_alive = self.seen.insert((by, of), alive).unwrap_or(self.truths[by].informed);

@@ -337,13 +337,14 @@ static STORED: LazyLock<Regex> = LazyLock::new(|| {
 static VOLATILE: LazyLock<Regex> = LazyLock::new(|| pattern("/execute|near=|index=|hash="));
 
 /// What may differ between two answers: the indexes and the time of a row that was written again, the server that has
-/// answered, and the reason why a check has no session.
+/// answered, the reason why a check has no session, and the texts of `serfHealth`, which a leader may write at any time.
 static MASKED: LazyLock<Regex> = LazyLock::new(|| {
     let all = [
         r#""(Create|Modify)Index": ?[0-9]+"#,
         r#""UpdatedAt":"[^"]*","Hash":"[^"]*""#,
         r#""ResolvedByAgent":"[^"]*""#,
         r#"Session '[^']*' is invalid|Restored from a backup[^"]*"#,
+        r#""serfHealth",\s*"Name": ?"[^"]*"|"Output": ?"(Agent alive and reachable)?""#,
     ];
     pattern(&all.join("|"))
 });

@@ -32,6 +32,8 @@ pub(crate) struct Promises {
     paused: BTreeMap<usize, SimTime>,
     /// The answers that servers have given although they were too far behind, each with its server's last pause.
     late: Vec<(ReadMeta, SimTime)>,
+    /// The answers that servers have given to reads with `?cached`.
+    forwarded: Vec<ReadMeta>,
     /// When a server last changed its mode of access control. It then verifies the tokens of waiting queries again.
     switched: SimTime,
 }
@@ -46,13 +48,24 @@ struct Shown {
 
 impl Promises {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (shown, before, paused, late, switched) = Default::default();
+        let (shown, before, paused, late, forwarded, switched) = Default::default();
         let stretch = plan.knobs.stretch();
         let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
         let lag_max = VERIFY_MAX.max(plan.knobs.raft.election_timeout * 2)
             + plan.knobs.render_max
             + SWEEP_MAX;
-        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused, late, switched }
+        Self {
+            has_tokens,
+            has_one_server,
+            stretch,
+            lag_max,
+            shown,
+            before,
+            paused,
+            late,
+            forwarded,
+            switched,
+        }
     }
 
     pub(super) fn on_request(&mut self, request: &ClientRequest) {
@@ -93,7 +106,8 @@ impl Oracle {
             return self.report.require(holds, "BQ-6", || format!("{request:?} got {meta:?}"));
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.
-        let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache");
+        let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache")
+            && !promises.forwarded.contains(&meta);
         let keeps_server = is_calm || promises.has_one_server && meta.known_leader;
         let is_promised = !request.forwarded || keeps_server || is_from_view && meta.known_leader;
         let Shown { written, read } = promises.before[&request.client];
@@ -116,6 +130,11 @@ impl Oracle {
         let Promises { lag_max, paused, late, .. } = &mut self.promises;
         let meta = response.meta.filter(|it| *lag_max < it.last_contact);
         late.extend(meta.zip(paused.get(&server).copied()));
+    }
+
+    /// Records a server's answer to a read with `?cached`. A client agent adds the same header to it as a view does.
+    pub(crate) fn on_cached_read_at_server(&mut self, response: &Response) {
+        self.promises.forwarded.extend(response.meta);
     }
 
     pub(crate) const fn on_mode_switch(&mut self) {

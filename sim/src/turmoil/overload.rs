@@ -81,7 +81,13 @@ async fn play(mut rng: Rng, trace: Trace) -> Result<u64, String> {
     drop(stalled);
     sleep(Duration::from_secs(5)).await;
     for agent in AGENTS {
-        check_reservations(agent).await?;
+        let result = check_reservations(agent).await;
+        if agent != CLIENT_AGENT && result.as_ref().is_err_and(|it| it.contains("answers")) {
+            sleep(HELD_MAX).await;
+            check_reservations(agent).await?;
+        } else {
+            result?;
+        }
     }
     match starved {
         Some(agent) => Err(format!("AD-3: stalled clients starve a large request at {agent}")),
@@ -196,6 +202,9 @@ async fn check_reservations(agent: &str) -> Result<(), String> {
         _ => Err(format!("AD-1: without clients, {agent} has {used:?}")),
     }
 }
+
+/// How long a server keeps a list whose request was cancelled before the client agent has learnt its id.
+const HELD_MAX: Duration = Duration::from_secs(305);
 
 const CLIENT_AGENT: &str = "a1";
 const AGENTS: [&str; 4] = ["n1", "n2", "n3", CLIENT_AGENT];

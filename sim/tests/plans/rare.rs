@@ -43,6 +43,16 @@ fn writes_may_wait_for_a_snapshot_that_is_sent_in_small_chunks() {
     run(&Plan::in_mode(Mode::Open, 9_108_774, None, None));
 }
 
+#[test]
+fn a_cached_read_that_no_view_serves_may_lack_an_own_write() {
+    run(&Plan::in_mode(Mode::Open, 9_203_280, None, None));
+}
+
+#[test]
+fn a_new_leader_may_exceed_the_quota_until_it_has_applied_its_log() {
+    run(&Plan::in_mode(Mode::Open, 9_201_444, None, None));
+}
+
 /// The servers restart during a write. The agent's namesake reaches them first, so they refuse the agent.
 #[test]
 fn a_write_may_stay_unknown_at_an_agent_that_has_lost_its_name() {

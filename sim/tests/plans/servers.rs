@@ -27,6 +27,18 @@ fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
     });
 }
 
+/// Its log has the other servers at its own new address, and it has missed a new gossip key.
+#[test]
+fn a_server_asks_for_the_gossip_keys_at_its_former_address() {
+    run(&Plan::in_mode(Mode::Secure, 1_971, None, None));
+}
+
+/// The disk is copied just after a leader has replaced the end of the log by an older entry.
+#[test]
+fn a_server_whose_log_has_become_shorter_does_not_yield_to_its_copy() {
+    run(&Plan::in_mode(Mode::Secure, 9_201_797, None, None));
+}
+
 #[test]
 fn a_single_server_recovers_from_repeated_crashes() {
     for_each_seed(SEEDS, |seed| {

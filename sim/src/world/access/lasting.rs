@@ -59,6 +59,11 @@ impl World {
     fn fill_quota(&mut self, host: usize) {
         self.plan.setup.quota = Some(1);
         self.restart_servers(0);
+        // Until then, the quota counts only a part of the state.
+        self.wait(MINUTE, |world| {
+            let leader = world.leader().and_then(|it| world.hosts[it].agent());
+            leader.is_some_and(|it| it.version().applied == it.raft().last().index)
+        });
         self.register(host, Token::ROOT);
         self.await_diagnosis(MINUTE, Some(("registration_refused", "quota")));
         self.plan.setup.quota = None;

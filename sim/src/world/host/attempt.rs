@@ -331,5 +331,9 @@ impl World {
             _ => {}
         }
         self.oracles.of(n).on_answer_from(n, response);
+        if view.is_server && it.exchange.request().is_some_and(|it| cached::may_be_asked(it.query))
+        {
+            self.oracles.of(n).on_cached_read_at_server(response);
+        }
     }
 }

@@ -96,7 +96,13 @@ impl Datacenter {
 
     /// Starts another client agent, and waits until it accepts writes.
     pub fn add_client(&self, name: &str) -> Agent {
-        let mut client = Agent::prepare_as(name, &["-bind=127.0.0.1"]);
+        self.add_client_at(Place::here(), name)
+    }
+
+    /// The same at another place.
+    pub fn add_client_at(&self, place: Place, name: &str) -> Agent {
+        let bind = format!("-bind={}", place.ip);
+        let mut client = Agent::prepare_at(place, name, &[&bind]);
         self.admit(&mut client);
         (self.configure)(&mut client);
         client.spawn();

@@ -10,6 +10,7 @@ mod acl;
 mod addresses;
 mod backup;
 mod bench;
+mod blocked;
 mod certificates;
 mod checks;
 mod clocks;

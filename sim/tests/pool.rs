@@ -40,7 +40,7 @@ fn servers_keep_the_clients_that_they_reach_and_fail_the_others() {
 fn each_storm_ends_and_fails_no_other_client() {
     let in_time = |time: Option<Duration>| time.is_some_and(|it| it.as_secs() < 60);
     for storm in [Storm::Start, Storm::Death, Storm::Partition, Storm::Restarts] {
-        let measured = storm.run(0, 200, Duration::from_secs(20));
+        let measured = storm.run(0, 200, Duration::from_secs(20), |_| {});
         let has_losses = matches!(storm, Storm::Death | Storm::Partition);
         assert_eq!(in_time(measured.out), has_losses, "{storm:?}: {measured:?}");
         assert!(in_time(measured.back) && measured.wrongly_failed == 0, "{storm:?}: {measured:?}");

@@ -569,7 +569,9 @@ fn storms(storms: &[Storm], sizes: &[usize], quiet: Duration) -> Verdict {
     let (bar, mut rows) = (bar((storms.len() * sizes.len()) as u64), Vec::new());
     for &storm in storms {
         for &members in sizes {
-            rows.push((storm, members, storm.run(0, members, quiet)));
+            let on_out =
+                |it| bar.suspend(|| eprintln!("{storm:?} among {members}: out after {it:.1?}"));
+            rows.push((storm, members, storm.run(0, members, quiet, on_out)));
             bar.inc(1);
         }
     }

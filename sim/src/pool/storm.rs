@@ -50,7 +50,14 @@ pub struct Traffic {
 impl Storm {
     /// Runs this storm in a pool of so many members, and goes on for the time `quiet`. A suspicion that the return of
     /// clients has caused may end in that time.
-    pub fn run(self, seed: u64, members: usize, quiet: Duration) -> Measured {
+    /// A large pool may exhaust the memory, so `on_out` gets [`Measured::out`] as soon as that is known.
+    pub fn run(
+        self,
+        seed: u64,
+        members: usize,
+        quiet: Duration,
+        on_out: impl Fn(Option<Duration>),
+    ) -> Measured {
         let mut fleet = Fleet::new(seed, SERVERS, members, self != Self::Start);
         fleet.network.observe_only(SERVERS);
         fleet.network.oracle.keep = true;
@@ -68,6 +75,7 @@ impl Storm {
             Self::Death => {
                 lost.clone().for_each(|it| fleet.network.crash(it));
                 measured.out = time_until_all(&mut fleet, &lost, true);
+                on_out(measured.out);
                 // The responses to all joins at once would not fit into the memory.
                 for host in lost.clone() {
                     restart(&mut fleet, host);
@@ -77,6 +85,7 @@ impl Storm {
             Self::Partition => {
                 lost.clone().for_each(|it| fleet.network.hosts[it].group = 1);
                 measured.out = time_until_all(&mut fleet, &lost, true);
+                on_out(measured.out);
                 lost.clone().for_each(|it| fleet.network.hosts[it].group = 0);
             }
             Self::Restarts => restart_in_turn(&mut fleet, &lost),

@@ -29,11 +29,17 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
         event(time(*at), column(*place), kind, text, from)
     });
     let violation = outcome.violation.as_ref().map(|it| violation(time(it.at), &it.id, &it.text));
-    page(title, &places, &format!(r#""events":{events}"#), violation)
+    page(title, &places, &format!(r#""events":{events}"#), violation, "")
 }
 
 /// Draws a run of several datacenters, with a column for each agent and for the clients of each datacenter.
 pub fn draw_run(run: &Run, title: &str) -> String {
+    draw_run_below("", run, title)
+}
+
+/// The same below the markup of a summary.
+#[doc(hidden)]
+pub fn draw_run_below(summary: &str, run: &Run, title: &str) -> String {
     let places: Vec<_> = run.places.iter().flat_map(|it| it.1.clone()).collect();
     let events = run.journal.events(0);
     let mut end = 1;
@@ -58,15 +64,23 @@ pub fn draw_run(run: &Run, title: &str) -> String {
         r#""groups":{groups},"bands":{bands},"channels":{CHANNELS:?},"messages":{messages},"events":{events}"#
     );
     let violation = run.verdicts.violations().first().map(|it| violation(it.at, it.id, &it.text));
-    page(title, &places, &fields, violation)
+    page(title, &places, &fields, violation, summary)
 }
 
 /// Returns the page with a column for the world and for each of `places`. `fields` are the other members of its data.
-fn page(title: &str, places: &[String], fields: &str, violation: Option<String>) -> String {
+fn page(
+    title: &str,
+    places: &[String],
+    fields: &str,
+    violation: Option<String>,
+    summary: &str,
+) -> String {
     let columns = list(&[&["world".to_owned()], places].concat(), |it| string(it));
     let violation = violation.as_deref().unwrap_or("null");
     let data = format!(r#"{{"columns":{columns},{fields},"violation":{violation}}}"#);
-    PAGE.replace("{{title}}", &escape(title)).replace("{{data}}", &data)
+    PAGE.replace("{{title}}", &escape(title))
+        .replace("{{summary}}", summary)
+        .replace("{{data}}", &data)
 }
 
 /// Returns the beginning, the end and the description of each fault. A fault that was not healed
@@ -106,8 +120,9 @@ fn string(text: &str) -> String {
     String::from_utf8(bytes).expect("escaped text is text")
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
+/// The result is safe in an element and in an attribute, and has no placeholder of the page.
+pub(crate) fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;").replace('{', "&#123;")
 }
 
 /// The maximum number of events in a drawing, because browsers cannot show more. The last ones are

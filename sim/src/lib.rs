@@ -7,6 +7,8 @@
 //! * [`turmoil`] is level B. It runs the production driver, HTTP server and log format under turmoil,
 //!   crashes and restarts them on simulated disks, and observes them through real HTTP clients.
 //!
+//! `scenario` reads the files in which users describe their datacenters and an outage, and runs them at level B.
+//!
 //! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members, [`containers`]
 //! the registration of containers, and [`accidents`] sequences of operators' accidents, in which data is lost.
 //!
@@ -37,6 +39,8 @@ pub mod linearize;
 pub mod oracle;
 pub mod plan;
 pub mod pool;
+#[doc(hidden)]
+pub mod scenario;
 pub mod shrink;
 pub mod swarm;
 pub mod time;

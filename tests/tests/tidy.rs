@@ -105,8 +105,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "sim",
         &[
-            "acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "shell",
-            "state", "wal", "xds",
+            "acl", "agent", "api", "base", "core", "golden", "gossip", "io", "local", "raft",
+            "shell", "state", "wal", "xds",
         ],
         &[
             "bytes",
@@ -119,6 +119,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "mimalloc",
             "regex",
             "rustix",
+            "serde_json",
             "tokio",
             "tracing",
             "turmoil",

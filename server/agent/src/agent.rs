@@ -22,7 +22,8 @@ mod reload;
 mod remote_exec;
 mod restore;
 mod security;
-mod settings;
+#[doc(hidden)]
+pub mod settings;
 mod shown;
 mod socket;
 mod statistics;

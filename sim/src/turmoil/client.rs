@@ -4,9 +4,12 @@ use std::io;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::HeaderMap;
 use hyper::client::conn::http1;
+use hyper::http::request::Builder;
 use hyper_util::rt::TokioIo;
 use tribune_base::time::Duration;
+use tribune_io::net::Stream;
 use turmoil::net::TcpStream;
 
 /// An HTTP response of an agent.
@@ -21,7 +24,7 @@ pub struct Answer {
 }
 
 /// The management token, which each request carries. An agent without access control ignores it.
-pub(super) const TOKEN: &str = "root";
+pub(crate) const TOKEN: &str = "root";
 
 /// Sends a request on a new connection. It has a deadline, because neither a simulated nor a real
 /// connection notices when its peer is gone.
@@ -51,19 +54,29 @@ pub(super) async fn until_done(host: &str, method: &str, path: &str, body: &str)
 
 async fn exchange(host: &str, method: &str, path: &str, body: Bytes) -> io::Result<Answer> {
     let stream = TcpStream::connect((host, super::host::HTTP_PORT)).await?;
+    Ok(send(stream, request(host, method, path, TOKEN), body).await?.0)
+}
+
+pub(crate) fn request(host: &str, method: &str, path: &str, token: &str) -> Builder {
+    let request = hyper::Request::builder().method(method).uri(path);
+    request.header("host", host).header("x-consul-token", token)
+}
+
+/// Sends the only request of a connection. Returns the response with its headers.
+pub(crate) async fn send(
+    stream: impl Stream,
+    request: Builder,
+    body: Bytes,
+) -> io::Result<(Answer, HeaderMap)> {
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     // The task ends when `sender` is dropped or the peer closes the connection.
     tokio::spawn(connection);
-    let request = hyper::Request::builder().method(method).uri(path).header("host", host);
-    let request =
-        request.header("x-consul-token", TOKEN).body(Full::new(body)).map_err(io::Error::other)?;
-    let response = sender.send_request(request).await.map_err(io::Error::other)?;
-    let status = response.status().as_u16();
-    let index = response.headers().get("x-consul-index");
-    let index = index.and_then(|it| it.to_str().ok()?.parse().ok());
-    let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
-    Ok(Answer { status, index, body })
+    let request = request.body(Full::new(body)).map_err(io::Error::other)?;
+    let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
+    let index = head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
+    let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
+    Ok((Answer { status: head.status.as_u16(), index, body }, head.headers))
 }
 
 /// Returns the body that registers an instance of the service `web`, with a check.

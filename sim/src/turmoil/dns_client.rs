@@ -23,7 +23,7 @@ pub async fn ports(host: &str, name: &str, wait_max: Duration) -> io::Result<Vec
 }
 
 /// Encodes a query for the SRV records of a name, with room for a long response (RFC 6891).
-fn question(name: &str) -> Vec<u8> {
+pub(crate) fn question(name: &str) -> Vec<u8> {
     let mut packet = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
     for label in name.split('.') {
         packet.push(label.len() as u8);
@@ -36,7 +36,7 @@ fn question(name: &str) -> Vec<u8> {
 
 /// Returns the ports in a response, or `None` if it is invalid or reports an error. A response that the
 /// name does not exist has no ports.
-fn read(packet: &[u8]) -> Option<Vec<u16>> {
+pub(crate) fn read(packet: &[u8]) -> Option<Vec<u16>> {
     let number = |at: usize| Some(u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]));
     if !matches!(packet.get(3)? & 15, 0 | 3) {
         return None;

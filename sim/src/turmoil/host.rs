@@ -1,11 +1,14 @@
 //! A simulated agent: the production driver and its edges on a simulated network and disk.
 
 use std::future::ready;
+use std::io::Cursor;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
+use tribune_agent::agent::settings as production;
 use tribune_api::acl::{self, AgentToken};
 use tribune_api::dns;
 use tribune_api::plan::Context;
@@ -14,7 +17,8 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
 use tribune_core::join::{self, RetryPolicy, Source};
-use tribune_core::shell::Start;
+use tribune_core::saved_cache::{self, CacheScope};
+use tribune_core::shell::{CacheSource, Start};
 use tribune_core::{Agent, Config, PoolKind, Restored};
 use tribune_io::clock::Clock;
 use tribune_io::dns::{Catalog, Settings, serve_udp};
@@ -91,12 +95,23 @@ pub struct Host {
 
 /// The settings of an agent that only some scenarios change.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Profile {
-    pub(super) acl: acl::Settings,
+pub(crate) struct Profile {
+    pub(crate) acl: acl::Settings,
     /// The memory budget in bytes.
-    pub(super) budget: Option<usize>,
+    pub(crate) budget: Option<usize>,
     /// With an authority, agents need TLS and its certificates for all their connections to each other.
-    pub(super) authority: Option<Arc<Authority>>,
+    pub(crate) authority: Option<Arc<Authority>>,
+    /// With these, the agent has its production timers and its saved cache. They replace `acl`.
+    pub(crate) settings: Option<Arc<tribune_agent::config::Config>>,
+}
+
+/// The settings of the parts of an agent.
+struct Setup {
+    config: Config,
+    dns: dns::Config,
+    rpc: Rpc,
+    /// `retry_interval` and `retry_interval_wan`
+    retry_intervals: (Duration, Duration),
 }
 
 /// Access to a running agent for the simulator.
@@ -155,35 +170,35 @@ impl Host {
     }
 
     /// The same with all settings.
-    pub(super) async fn run_as(mut self, profile: Profile) -> turmoil::Result {
+    pub(crate) async fn run_as(mut self, profile: Profile) -> turmoil::Result {
         self.net = self.net.at(turmoil::lookup(self.name.as_str()));
         let (events, wal_events) = mpsc::unbounded_channel();
-        let (wal, storage, found) = self.disk.start(events);
-        let restored = restored(found)?;
-        let config = self.config(profile.acl);
+        let (wal, storage, mut found) = self.disk.start(events);
+        let mut saved_cache = found.files.remove(saved_cache::PATH).map(Cursor::new);
+        let Setup { config, dns, rpc, retry_intervals } = match &profile.settings {
+            Some(settings) => self.production_setup(settings),
+            None => self.setup(profile.acl),
+        };
         // Each start has its own seed, so that random numbers and ids differ from those before.
         let seed = Rng::stream(self.seed, &format!("life {}", self.disk.life())).draw();
-
-        let dns = Settings::new(dns::Config::new(&self.datacenter));
         let mut listeners = vec![
             self.net.listen(any_address(RPC_PORT)).await?,
             self.net.listen(any_address(GOSSIP_PORT)).await?,
         ];
-        let mut wan = None;
-        if self.is_in_wan() {
+        let (dns, mut wan) = (Settings::new(dns), None);
+        if config.wan.is_some() {
             listeners.push(self.net.listen(any_address(WAN_PORT)).await?);
             wan = Some((self.net.bind(any_address(WAN_PORT)).await?, Guard::default()));
         }
+        let protection = Protection::default().with_memory(profile.budget.unwrap_or(usize::MAX));
         let parts = Parts {
-            protection: Protection::default()
-                .with_memory(profile.budget.unwrap_or(usize::MAX))
-                .into(),
+            protection: protection.into(),
             wal,
             wal_events,
             storage,
             checks: self.checks.clone(),
             net: self.net.clone(),
-            rpc: Rpc::new(Preamble::new(config.id.into(), &config.datacenter), Limits::default()),
+            rpc,
             listeners,
             gossip: self.net.bind(any_address(GOSSIP_PORT)).await?,
             guard: Guard::default(),
@@ -202,25 +217,35 @@ impl Host {
             max_format: Format::NEWEST,
             entropy: Some(parts.ids.draw()),
             is_log_incomplete: parts.wal.is_incomplete(),
-            has_join_addresses: false,
+            has_join_addresses: profile.settings.is_some(),
             is_read_replica: false,
             security: None,
-            cache: None,
+            cache: profile.settings.as_deref().and_then(|it| cache_source(it, &mut saved_cache)),
         };
-        let started = Agent::start(config, restored, start);
+        let started = Agent::start(config, restored(found)?, start);
         let (driver, handle) = Driver::start(started, Clock::simulated(), parts);
         *self.agent.lock() = Some(handle.clone());
         let catalog = Arc::new(Catalog::new(handle.clone(), dns, None));
         let packets = self.net.bind(any_address(DNS_PORT)).await?;
         tokio::spawn(serve_udp(packets, catalog, seed));
-        if self.client || 1 < self.servers.len() {
-            tokio::spawn(join(handle.clone(), PoolKind::Lan, self.client, self.servers.clone()));
-        }
-        if self.is_in_wan() {
-            tokio::spawn(join(handle.clone(), PoolKind::Wan, false, self.wan_servers.clone()));
-        }
+        self.join_pools(&handle, retry_intervals);
         let _running = self.serve_clients(handle).await?;
         Err(driver.run().await.into())
+    }
+
+    fn join_pools(&self, agent: &AgentHandle, (lan, wan): (Duration, Duration)) {
+        if self.client || 1 < self.servers.len() {
+            tokio::spawn(join(
+                agent.clone(),
+                PoolKind::Lan,
+                self.client,
+                self.servers.clone(),
+                lan,
+            ));
+        }
+        if self.is_in_wan() {
+            tokio::spawn(join(agent.clone(), PoolKind::Wan, false, self.wan_servers.clone(), wan));
+        }
     }
 
     /// Serves HTTP, and at a client agent xDS, until the result is dropped.
@@ -291,13 +316,44 @@ impl Host {
         NodeId(Uuid::from_entropy((number(&self.datacenter) - 1) * 1_000 + own))
     }
 
+    /// Derives the setup as the binary does.
+    fn production_setup(&self, settings: &tribune_agent::config::Config) -> Setup {
+        let (mut settings, ip) = (settings.clone(), turmoil::lookup(self.name.as_str()));
+        (settings.advertise_addr, settings.advertise_addr_wan) = (ip, ip);
+        let id = settings.node_id.expect("a scenario gives each node an id");
+        let (context, open) =
+            (Arc::new(production::context(&settings)), tribune_core::Encryption::Off);
+        let started = WallTime(STARTED.0 + super::now().as_millis() as u64);
+        let mut config = production::agent(&settings, context, id, (open, open), started);
+        config.raft.append_bytes_max = APPEND_BYTES_MAX;
+        let (preamble, is_fast) =
+            (Preamble::new(id.into(), &config.datacenter), settings.raft.fast_failover);
+        let preamble =
+            if settings.server && is_fast { preamble.answering_probes() } else { preamble };
+        Setup {
+            config,
+            dns: production::dns(&settings),
+            rpc: Rpc::new(preamble, Limits::default()).with_probes(self.client || is_fast),
+            retry_intervals: (settings.join.retry_interval, settings.join.retry_interval_wan),
+        }
+    }
+
+    fn setup(&self, acl: acl::Settings) -> Setup {
+        Setup {
+            config: self.config(acl),
+            dns: dns::Config::new(&self.datacenter),
+            rpc: Rpc::new(Preamble::new(self.id().into(), &self.datacenter), Limits::default()),
+            retry_intervals: (RETRY_INTERVAL, RETRY_INTERVAL),
+        }
+    }
+
     fn config(&self, acl: acl::Settings) -> Config {
         let id = self.id();
         let raft = tribune_raft::Config {
             snapshot_entries_min: self.snapshot_entries_min,
             trailing_entries_max: self.trailing_entries_max,
-            // Small enough for the simulated disk, and for a snapshot to take several pieces.
-            append_bytes_max: 32 << 10,
+            append_bytes_max: APPEND_BYTES_MAX,
+            // Small enough for a snapshot to take several pieces.
             chunk_len_max: 1 << 10,
             chunk_window_max: 4 << 10,
             ..tribune_raft::Config::lan(1).with_fast_failover()
@@ -337,13 +393,13 @@ impl Host {
             settle_max: Duration::from_millis(500),
             tombstone_ttl: Duration::from_secs(900),
             kv_replication: None,
-            started: WallTime(1_700_000_000_000),
+            started: STARTED,
         }
     }
 }
 
 /// The access control of a run. With an even seed, agents deny all requests that lack the token of the clients.
-pub(super) fn access(seed: u64) -> acl::Settings {
+pub(crate) fn access(seed: u64) -> acl::Settings {
     let closed = acl::Settings {
         mode: acl::Mode::Enforcing,
         default: tribune_acl::Access::Deny,
@@ -355,13 +411,19 @@ pub(super) fn access(seed: u64) -> acl::Settings {
 }
 
 /// Joins a pool at the hosts with these names, as `retry_join` does. These agents store no members.
-async fn join(agent: AgentHandle, pool: PoolKind, is_client: bool, others: Vec<String>) {
+async fn join(
+    agent: AgentHandle,
+    pool: PoolKind,
+    is_client: bool,
+    others: Vec<String>,
+    interval: Duration,
+) {
     let port = if pool == PoolKind::Lan { GOSSIP_PORT } else { WAN_PORT };
     let addresses = |source| {
         let names = others.iter().filter(|_| source != Source::Stored);
         ready(Ok(names.map(|it| SocketAddr::new(turmoil::lookup(it.as_str()), port)).collect()))
     };
-    let retry = RetryPolicy { interval: RETRY_INTERVAL, intervals_max: 0 };
+    let retry = RetryPolicy { interval, intervals_max: 0 };
     let settings = join::Settings { is_client, has_names: true, has_commands: false, retry };
     let why = stay_joined(&agent, (pool, settings), addresses, || {}).await;
     unreachable!("an agent without `retry_max` gives up: {why}");
@@ -369,6 +431,23 @@ async fn join(agent: AgentHandle, pool: PoolKind, is_client: bool, others: Vec<S
 
 /// `retry_interval`
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Small enough for the simulated disk.
+const APPEND_BYTES_MAX: usize = 32 << 10;
+
+/// The wall clock at the beginning of a run.
+const STARTED: WallTime = WallTime(1_700_000_000_000);
+
+/// Returns what a client agent saves of its cache, with the file that it has found.
+fn cache_source<'a>(
+    settings: &tribune_agent::config::Config,
+    file: &'a mut Option<Cursor<Bytes>>,
+) -> Option<CacheSource<'a>> {
+    let (scope, age_max) = (settings.catalog.saved_cache, settings.catalog.saved_cache_age_max);
+    let saves =
+        !settings.server && scope != CacheScope::Off && settings.limits.views_max_size != Some(0);
+    saves.then(|| CacheSource { scope, age_max, file: file.as_mut().map(|it| it as _) })
+}
 
 fn any_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)

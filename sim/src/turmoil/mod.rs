@@ -18,6 +18,7 @@ pub mod fault;
 pub mod host;
 #[doc(hidden)]
 pub mod impatient;
+pub(crate) mod links;
 pub mod net;
 pub mod oracle;
 pub mod outage;
@@ -31,6 +32,6 @@ pub mod writer;
 pub mod xds;
 
 /// Returns the simulated time, as a host or a client sees it.
-fn now() -> tribune_base::time::Duration {
+pub(crate) fn now() -> tribune_base::time::Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }

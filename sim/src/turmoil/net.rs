@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tribune_io::net::{Listener, Net, Peer, Udp};
 use turmoil::net::{TcpListener, TcpStream, UdpSocket};
 
+use super::links::{Links, Retransmission};
 use super::tap::Tap;
 
 /// The sockets of one simulated host. Clones belong to the same host.
@@ -21,6 +22,7 @@ pub struct TurmoilNet {
     tap: Tap,
     /// Its address, once it runs.
     ip: Option<IpAddr>,
+    links: Links,
 }
 
 /// The connections of a host. In a crash, they close in the order in which they were opened.
@@ -49,6 +51,7 @@ pub struct SimStream {
     /// The total numbers of bytes written and read.
     written: u64,
     read: u64,
+    retransmission: Option<Retransmission>,
 }
 
 /// A simulated UDP socket.
@@ -75,6 +78,11 @@ impl TurmoilNet {
         Self { ip: Some(ip), ..self.clone() }
     }
 
+    /// Returns the same network, whose messages pass over these links.
+    pub(crate) fn over(self, links: &Links) -> Self {
+        Self { links: links.clone(), ..self }
+    }
+
     /// Prepares for a crash: all connections of the host are dropped next.
     pub fn crash(&self) {
         let mut connections = self.lock();
@@ -87,7 +95,13 @@ impl TurmoilNet {
         connections.open += 1;
         let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
         let number = connections.made;
-        SimStream { number, stream: Some(stream), host: self.clone(), ends, written: 0, read: 0 }
+        let retransmission = ends.map(|(own, other)| self.links.receive_on((other.ip(), own.ip())));
+        let (stream, host) = (Some(stream), self.clone());
+        SimStream { number, stream, host, ends, written: 0, read: 0, retransmission }
+    }
+
+    fn reaches(&self, to: SocketAddr) -> bool {
+        self.ip.is_none_or(|it| self.links.passes((it, to.ip())))
     }
 
     fn lock(&self) -> MutexGuard<'_, Connections> {
@@ -118,6 +132,9 @@ impl Net for TurmoilNet {
     }
 
     async fn connect(&self, addr: SocketAddr) -> io::Result<(SimStream, Peer)> {
+        if let Some(ip) = self.ip {
+            self.links.dial(ip, addr.ip()).await?;
+        }
         let stream = self.connection(TcpStream::connect(addr).await?);
         if let Some((own, other)) = stream.ends {
             self.tap.connected(own, other);
@@ -156,7 +173,12 @@ impl AsyncRead for SimStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let polled = self.pinned().poll_read(context, buf);
+        let polled = match &mut *self {
+            Self { stream: Some(stream), retransmission: Some(it), .. } => {
+                it.poll_read(Pin::new(stream), context, buf)
+            }
+            other => other.pinned().poll_read(context, buf),
+        };
         self.read += (buf.filled().len() - before) as u64;
         if let Some((own, other)) = self.ends {
             self.host.tap.read(other, own, self.read);
@@ -197,7 +219,10 @@ impl Udp for SimUdp {
 
     async fn send(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
         self.host.tap.sent(self.host.ip, to, packet);
-        self.socket.send_to(packet, to).await.map(drop)
+        if self.host.reaches(to) {
+            self.socket.send_to(packet, to).await?;
+        }
+        Ok(())
     }
 
     fn try_recv(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
@@ -207,7 +232,9 @@ impl Udp for SimUdp {
     }
 
     fn try_send(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
-        self.socket.try_send_to(packet, to)?;
+        if self.host.reaches(to) {
+            self.socket.try_send_to(packet, to)?;
+        }
         self.host.tap.sent(self.host.ip, to, packet);
         Ok(())
     }

@@ -65,7 +65,7 @@ pub fn run_with_tls(seed: u64) -> Outcome {
     let validity = (tribune_io::clock::wall(), Duration::from_hours(24));
     let authority = Authority::create("Simulation", Vec::new(), &Key::generate(), validity);
     let authority = Some(authority.expect("the name is valid").into());
-    run_as(seed, &Profile { acl: access(0), budget: None, authority })
+    run_as(seed, &Profile { acl: access(0), authority, ..Profile::default() })
 }
 
 fn run_as(seed: u64, profile: &Profile) -> Outcome {

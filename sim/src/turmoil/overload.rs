@@ -35,7 +35,7 @@ pub fn run(seed: u64) -> Outcome {
             snapshot_entries_min: 10_000,
             ..Host::new(name.to_owned(), seed)
         };
-        let profile = Profile { acl: access(seed), budget: Some(budget), authority: None };
+        let profile = Profile { acl: access(seed), budget: Some(budget), ..Profile::default() };
         sim.host(name, move || host.clone().run_as(profile.clone()));
     }
     let ((done, mut verdict), playing) = (oneshot::channel(), play(rng, trace.clone()));

@@ -118,7 +118,7 @@ impl Writers {
 
 /// Returns a network that depends only on `seed`, and not on the real time. `longest` is the maximum
 /// simulated time of the run.
-pub(super) fn network(seed: u64, longest: Duration, latency_max: Duration) -> turmoil::Builder {
+pub(crate) fn network(seed: u64, longest: Duration, latency_max: Duration) -> turmoil::Builder {
     let mut network = turmoil::Builder::new();
     network
         .rng_seed(seed)

@@ -10,6 +10,7 @@ use tribune_sim::turmoil::scenario::Outcome;
 mod cluster;
 mod crash;
 mod datacenter;
+mod files;
 mod impatient;
 mod outage;
 mod overload;

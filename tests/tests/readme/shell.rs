@@ -20,6 +20,7 @@ pub(crate) fn run(page: &Page) {
     let uses = |text| blocks.iter().flat_map(Block::visible_commands).any(|it| it.contains(text));
     if uses("-p tribune-sim") {
         symlink(simulator(), dir.join("bin/simulator")).unwrap();
+        symlink(root().join("sim"), dir.join("sim")).unwrap();
     }
     let engine = uses("docker ").then(Docker::start);
     let mut shell = Shell::start(&dir, engine.as_ref());

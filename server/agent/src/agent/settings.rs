@@ -1,4 +1,4 @@
-//! Derives the settings of each component from the configuration.
+//! Derives the settings of each component from the configuration. The simulator uses the public functions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::config::Config;
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Returns the configuration of the core's agent.
-pub(super) fn agent(
+pub fn agent(
     config: &Config,
     context: Arc<Context>,
     id: NodeId,
@@ -209,7 +209,7 @@ pub(super) fn meta(config: &Config) -> BTreeMap<String, String> {
 }
 
 /// Returns the settings of the API.
-pub(super) fn context(config: &Config) -> Context {
+pub fn context(config: &Config) -> Context {
     Context {
         translate_wan_addrs: config.translate_wan_addrs,
         locality: config.catalog.locality.clone(),
@@ -241,7 +241,7 @@ pub(super) fn context(config: &Config) -> Context {
 }
 
 /// Returns the settings of DNS.
-pub(super) fn dns(config: &Config) -> dns::Config {
+pub fn dns(config: &Config) -> dns::Config {
     let seconds = |it: Duration| u32::try_from(it.as_secs()).unwrap_or(u32::MAX);
     let settings = &config.dns;
     let name = |it: &str| it.trim_end_matches('.').to_ascii_lowercase();

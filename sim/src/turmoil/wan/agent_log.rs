@@ -17,7 +17,7 @@ use super::journal::Journal;
 /// Receives the log messages of all agents of a run. The simulator runs each agent in a span, which has
 /// the agent's name.
 #[derive(Debug)]
-pub(super) struct AgentLog {
+pub(crate) struct AgentLog {
     journal: Journal,
     last: AtomicU64,
     /// The names of the agents, by span.
@@ -39,7 +39,7 @@ static PERMANENT: LazyLock<[Dispatch; 2]> =
 
 impl AgentLog {
     /// Returns a subscriber that writes to `journal`.
-    pub(super) fn dispatch(journal: Journal) -> Dispatch {
+    pub(crate) fn dispatch(journal: Journal) -> Dispatch {
         LazyLock::force(&PERMANENT);
         Dispatch::new(Self::new(journal))
     }

@@ -15,8 +15,9 @@ use super::journal::Journal;
 use super::key_oracle::KeyOracle;
 use super::local_latency::LocalLatency;
 use super::verdict::Verdicts;
-use super::{DATACENTERS, Size, agent_name, clients_name, dc_name, port, server_name};
+use super::{clients_name, port};
 use crate::oracle::Outcome;
+use crate::scenario::Topology;
 use crate::turmoil::client::{self, Answer};
 use crate::turmoil::{dns_client, now};
 
@@ -25,7 +26,7 @@ use crate::turmoil::{dns_client, now};
 pub(super) struct SimClients {
     /// Their datacenter.
     pub(super) dc: Dc,
-    pub(super) size: Size,
+    pub(super) topology: Rc<Topology>,
     pub(super) seed: u64,
     pub(super) forecast: FaultForecast,
     pub(super) verdicts: Verdicts,
@@ -71,8 +72,7 @@ impl SimClients {
     pub(super) async fn run(self) -> turmoil::Result {
         self.client("start").start().await;
         self.ready.set(self.ready.get() + 1);
-        for target in 0..DATACENTERS {
-            let name = dc_name(target);
+        for (target, name) in self.topology.datacenters.iter().enumerate() {
             self.spawn(&format!("writer {name}"), |it| it.write_for(target));
             self.spawn(&format!("waiter {name}"), |it| it.wait_for(target));
         }
@@ -99,13 +99,24 @@ impl SimClients {
     }
 
     fn client(&self, name: &str) -> SimClient {
-        let rng = Rng::stream(self.seed, &format!("{} {name}", dc_name(self.dc)));
+        let rng = Rng::stream(self.seed, &format!("{} {name}", self.topology.datacenters[self.dc]));
         SimClient { all: self.clone(), rng }
     }
 
     fn hosts(&self) -> Vec<String> {
-        let servers = (0..self.size.servers).map(|it| server_name(self.dc, it));
-        servers.chain((0..self.size.agents).map(|it| agent_name(self.dc, it))).collect()
+        self.names(self.topology.of(self.dc))
+    }
+
+    fn servers(&self) -> Vec<String> {
+        self.names(self.topology.servers(self.dc))
+    }
+
+    fn agents(&self, dc: Dc) -> Vec<String> {
+        self.names(self.topology.agents(dc))
+    }
+
+    fn names(&self, machines: impl Iterator<Item = usize>) -> Vec<String> {
+        machines.map(|it| self.topology.name(it).to_owned()).collect()
     }
 }
 
@@ -113,7 +124,7 @@ impl SimClient {
     /// Writes a key in `target` repeatedly, each time only if it has not changed since it was read.
     /// With this condition, a write that timed out can still take effect, but not after a later one.
     async fn write_for(mut self, target: Dc) {
-        let key = key(target, self.all.dc);
+        let key = self.key(target, self.all.dc);
         let mut known = None;
         while self.pause(250, 700).await {
             let Some(host) = self.host() else { continue };
@@ -132,7 +143,7 @@ impl SimClient {
             let (target, owner) = (self.dc(), self.dc());
             let Some(host) = self.host() else { continue };
             let mode = if self.rng.chance(1, 3) { "consistent" } else { "" };
-            self.read(&host, &key(target, owner), target, mode).await;
+            self.read(&host, &self.key(target, owner), target, mode).await;
         }
     }
 
@@ -141,7 +152,7 @@ impl SimClient {
         let mut seen = None;
         while self.pause(50, 200).await {
             let Some(host) = self.host() else { continue };
-            let key = key(target, target);
+            let key = self.key(target, target);
             let Some(index) = seen else {
                 seen = self.read(&host, &key, target, "").await;
                 continue;
@@ -175,7 +186,7 @@ impl SimClient {
                 continue;
             }
             let whole = exchange.body().is_some_and(|body| {
-                (0..DATACENTERS).all(|it| body.contains(&format!("\"{}\"", dc_name(it))))
+                self.all.topology.datacenters.iter().all(|it| body.contains(&format!("\"{it}\"")))
             });
             self.expect("MD-6", whole, &exchange, "a datacenter is missing");
             self.expect(
@@ -195,12 +206,12 @@ impl SimClient {
             let exchange = self.get("list", &host, "/v1/agent/members").await;
             self.check_names("MD-4", &exchange, "Name", self.all.dc);
             let target = self.dc();
-            let path = format!("/v1/catalog/nodes?dc={}", dc_name(target));
+            let path = format!("/v1/catalog/nodes?dc={}", self.dc_name(target));
             let exchange = self.get("list", &host, &path).await;
             self.check_exchange(&exchange, target);
             self.check_names("MD-4", &exchange, "Node", target);
-            let server = self.rng.below(self.all.size.servers as u64) as usize;
-            let server = server_name(self.all.dc, server);
+            let mut servers = self.all.servers();
+            let server = servers.swap_remove(self.rng.below(servers.len() as u64) as usize);
             if self.all.forecast.is_available(&server) {
                 let exchange = self.get("list", &server, "/v1/agent/members?wan=1").await;
                 for name in exchange.fields("Name") {
@@ -216,7 +227,7 @@ impl SimClient {
     async fn read_once(mut self) {
         let target = self.dc();
         let Some(host) = self.host() else { return };
-        let path = format!("/v1/kv/{}?raw&dc={}", key(target, target), dc_name(target));
+        let path = format!("/v1/kv/{}?raw&dc={}", self.key(target, target), self.dc_name(target));
         let exchange = self.get("storm", &host, &path).await;
         let answered = exchange.is_success() && exchange.took <= BURST_MAX;
         self.expect("LV-3", answered, &exchange, "failed or too slow, with many clients at once");
@@ -235,7 +246,7 @@ impl SimClient {
 
     /// Checks that all names in this field of a response are those of agents in `dc`.
     fn check_names(&self, id: &'static str, exchange: &Exchange, field: &str, dc: Dc) {
-        let prefix = format!("{}-", dc_name(dc));
+        let prefix = format!("{}-", self.dc_name(dc));
         for name in exchange.fields(field) {
             self.check(id, name.starts_with(&prefix), || {
                 format!("{exchange}: {name} is of another datacenter")
@@ -245,7 +256,7 @@ impl SimClient {
 
     async fn ask_dns(&self, host: &str, target: Dc, asked: &mut Asked) {
         let begin = now();
-        let name = format!("web.service.{}.consul", dc_name(target));
+        let name = format!("web.service.{}.consul", self.dc_name(target));
         let response = dns_client::ports(host, &name, DNS_WAIT_MAX).await;
         let (took, forecast) = (now() - begin, &self.all.forecast);
         let result = match &response {
@@ -262,7 +273,7 @@ impl SimClient {
         }
         if forecast.is_unreachable_since(dc, target, begin) {
             // Only a client agent repeats answers, until it restarts.
-            let is_client = (0..self.all.size.agents).any(|it| agent_name(dc, it) == host);
+            let is_client = self.all.agents(dc).iter().any(|it| it == host);
             match asked.get(&key).filter(|_| is_client) {
                 None => self.check("MD-2", response.is_err(), || {
                     format!("{what}: a response, although the datacenter is unreachable")
@@ -284,7 +295,7 @@ impl SimClient {
     /// Checks the ports in a response. They must be those of the healthy instances in `target`.
     fn check_ports(&self, target: Dc, begin: Duration, what: &str, mut listed: Vec<u16>) {
         listed.retain(|it| *it != 0);
-        let target_ports = port(target, 0)..port(target, self.all.size.agents);
+        let target_ports = port(target, 0)..port(target, self.all.agents(target).len());
         for port in &listed {
             self.check("MD-1", target_ports.contains(port), || {
                 format!("{what}: port {port} is of another datacenter")
@@ -353,7 +364,7 @@ impl SimClient {
 
     /// Asks for the healthy instances in `target`.
     async fn get_passing(&self, host: &str, target: Dc) -> Exchange {
-        let path = format!("/v1/health/service/web?passing&dc={}", dc_name(target));
+        let path = format!("/v1/health/service/web?passing&dc={}", self.dc_name(target));
         self.get("health", host, &path).await
     }
 
@@ -412,11 +423,17 @@ impl SimClient {
     /// omitted about half of the time.
     fn dc_parameter(&self, target: Dc) -> String {
         let omitted = target == self.all.dc && now().as_millis().is_multiple_of(2);
-        if omitted { String::new() } else { format!("&dc={}", dc_name(target)) }
+        if omitted { String::new() } else { format!("&dc={}", self.dc_name(target)) }
     }
 
     fn note(&self, kind: &'static str, begin: Duration, text: String) {
-        self.all.journal.note(now(), Some(begin), &clients_name(self.all.dc), kind, text);
+        self.all.journal.note(
+            now(),
+            Some(begin),
+            &clients_name(self.dc_name(self.all.dc)),
+            kind,
+            text,
+        );
     }
 
     fn check(&self, id: &'static str, holds: bool, text: impl FnOnce() -> String) {
@@ -429,15 +446,21 @@ impl SimClient {
     }
 
     fn is_server(&self, name: &str) -> bool {
-        let servers = 0..self.all.size.servers;
-        (0..DATACENTERS).any(|dc| {
-            let wan_name = |it| format!("{}.{}", server_name(dc, it), dc_name(dc));
-            servers.clone().any(|it| wan_name(it) == name)
-        })
+        let mut servers = self.all.topology.machines.iter().filter(|it| it.is_server);
+        servers.any(|it| format!("{}.{}", it.name, self.dc_name(it.datacenter)) == name)
+    }
+
+    fn dc_name(&self, dc: Dc) -> &str {
+        &self.all.topology.datacenters[dc]
+    }
+
+    /// Returns the key in `target` that the clients of `owner` write.
+    fn key(&self, target: Dc, owner: Dc) -> String {
+        format!("{}/{}", self.dc_name(target), self.dc_name(owner))
     }
 
     fn dc(&mut self) -> Dc {
-        self.rng.below(DATACENTERS as u64) as Dc
+        self.rng.below(self.all.topology.datacenters.len() as u64) as Dc
     }
 
     /// Returns a random agent of this datacenter that clients may ask.
@@ -463,17 +486,18 @@ impl SimClient {
     /// Registers the services, and waits until each agent of this datacenter finds those of all
     /// datacenters.
     async fn start(&self) {
-        let (dc, agents) = (self.all.dc, self.all.size.agents);
-        for agent in 0..agents {
+        let dc = self.all.dc;
+        for (agent, host) in self.all.agents(dc).iter().enumerate() {
             let register = async || {
-                let (host, path) = (agent_name(dc, agent), "/v1/agent/service/register");
+                let path = "/v1/agent/service/register";
                 let body = client::registration("web", port(dc, agent));
-                self.ask("list", &host, path, Some(body), Duration::ZERO).await.body().is_some()
+                self.ask("list", host, path, Some(body), Duration::ZERO).await.body().is_some()
             };
             retry_until(Duration::MAX, register).await;
         }
         for host in self.all.hosts() {
-            for target in 0..DATACENTERS {
+            for target in 0..self.all.topology.datacenters.len() {
+                let agents = self.all.agents(target).len();
                 let finds_all = async || {
                     let exchange = self.get_passing(&host, target).await;
                     let body = exchange.body().unwrap_or_default();
@@ -487,14 +511,14 @@ impl SimClient {
     /// Checks that the datacenter has recovered: all its agents agree on a leader and accept writes for
     /// all datacenters, and each of its servers sees all servers in the WAN pool.
     async fn end(&self) {
-        let (servers, deadline) = (self.all.size.servers, now() + RECOVERY_MAX);
-        for target in 0..DATACENTERS {
-            let key = key(target, self.all.dc);
+        let deadline = now() + RECOVERY_MAX;
+        for target in 0..self.all.topology.datacenters.len() {
+            let key = self.key(target, self.all.dc);
             for host in self.all.hosts() {
                 let served =
                     retry_until(deadline, || self.write_through(&host, &key, target)).await;
                 self.check("LV-2", served, || {
-                    format!("{host} does not serve requests for {}", dc_name(target))
+                    format!("{host} does not serve requests for {}", self.dc_name(target))
                 });
             }
         }
@@ -509,7 +533,7 @@ impl SimClient {
             });
         }
         let deadline = now() + WAN_POOL_MAX;
-        for server in (0..servers).map(|it| server_name(self.all.dc, it)) {
+        for server in self.all.servers() {
             let whole = retry_until(deadline, || self.sees_all(&server)).await;
             self.check("MD-5", whole, || {
                 format!("{server} does not see all servers in the WAN pool")
@@ -527,7 +551,7 @@ impl SimClient {
     async fn sees_all(&self, server: &str) -> bool {
         let exchange = self.get("list", server, "/v1/agent/members?wan=1").await;
         let alive = exchange.body().unwrap_or_default().matches("\"Status\":1,").count();
-        alive == DATACENTERS * self.all.size.servers
+        alive == self.all.topology.machines.iter().filter(|it| it.is_server).count()
     }
 }
 
@@ -584,11 +608,6 @@ impl std::fmt::Display for Exchange {
     }
 }
 
-/// Returns the key in `target` that the clients of `owner` write.
-fn key(target: Dc, owner: Dc) -> String {
-    format!("{}/{}", dc_name(target), dc_name(owner))
-}
-
 /// The error for a datacenter that is known but unreachable.
 const UNREACHABLE: &str = "Remote DC has no server currently reachable";
 
@@ -606,10 +625,10 @@ const NO_EFFECT: &[&str] =
 
 /// How long requests may take: the time limits of servers and client agents, and a margin.
 const READ_MAX: Duration = Duration::from_secs(13);
-const WRITE_MAX: Duration = Duration::from_secs(14);
+const WRITE_MAX: Duration = Duration::from_secs(36);
 
 /// How long a client waits for a response. It is longer than any request may take.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(40);
 const DNS_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// How long requests within the datacenter and to others may take without faults.

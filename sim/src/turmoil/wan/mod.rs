@@ -3,7 +3,7 @@
 //! own datacenter and in others, during faults of the links or of a datacenter.
 //!
 //! ```text
-//!   scenario ─────> [ World ] steps turmoil, causes faults, and records them in the [ FaultForecast ]
+//!   file ─────────> [ World ] steps turmoil, causes faults, and records them in the [ FaultForecast ]
 //!                       |                                              |
 //!                  [ Journal ] <── events of agents, requests ── [ SimClients ] check responses by it
 //!                                                                      |
@@ -12,18 +12,18 @@
 //!
 //! # Where to start reading
 //!
-//! [`scenario`] defines the scenarios, `client` the clients and the responses that they expect, and
+//! [`scenario`] lists the scenarios, `client` the clients and the responses that they expect, and
 //! [`verdict`] the invariants.
 
-mod agent_log;
+pub(crate) mod agent_log;
 mod client;
 pub mod forecast;
 pub mod journal;
 pub mod key_oracle;
 mod local_latency;
+pub(crate) mod random_clients;
 pub mod scenario;
 pub mod verdict;
-mod world;
 
 use tribune_base::time::Duration;
 
@@ -94,24 +94,46 @@ pub struct Progress<'a> {
     pub events: &'a [Event],
 }
 
-/// The number of datacenters.
+/// The number of datacenters in each of [`WAN_SCENARIOS`].
 pub const DATACENTERS: usize = 3;
 
-fn dc_name(dc: Dc) -> String {
-    format!("dc{}", dc + 1)
+/// The name in the journal for events that concern all datacenters.
+pub(crate) const WORLD: &str = "world";
+
+impl Run {
+    /// A run whose datacenters did not start, for this reason.
+    fn not_started(cause: String) -> Self {
+        let verdicts = Verdicts::default();
+        verdicts.check("LV-2", false, || cause);
+        let (journal, places, messages) = Default::default();
+        Self { verdicts, journal, places, messages, elapsed: Duration::ZERO, acknowledged: 0 }
+    }
+
+    /// Returns the run from the beginning of its timeline on, with times that count from there. The last earlier
+    /// changes of leaders are at time zero.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_timeline(mut self) -> Self {
+        let events = std::mem::take(&mut self.journal).events(0);
+        let origin = events.iter().find(|it| it.kind == "ready").map_or(Duration::ZERO, |it| it.at);
+        let relative = |at: Duration| at.saturating_sub(origin);
+        for Event { at, since, place, kind, text } in events {
+            if origin <= at || ["leads", "follows"].contains(&kind) {
+                self.journal.note(relative(at), since.map(relative), &place, kind, text);
+            }
+        }
+        self.messages.retain(|it| origin <= it.sent);
+        for message in &mut self.messages {
+            (message.sent, message.arrived) =
+                (relative(message.sent), message.arrived.map(relative));
+        }
+        Self { elapsed: relative(self.elapsed), ..self }
+    }
 }
 
-fn server_name(dc: Dc, server: usize) -> String {
-    format!("{}-n{}", dc_name(dc), server + 1)
-}
-
-fn agent_name(dc: Dc, agent: usize) -> String {
-    format!("{}-a{}", dc_name(dc), agent + 1)
-}
-
-/// Returns the name of the host that runs the clients of a datacenter.
-fn clients_name(dc: Dc) -> String {
-    format!("{}-c", dc_name(dc))
+/// Returns the name of the place for the clients of a datacenter.
+pub(crate) fn clients_name(datacenter: &str) -> String {
+    format!("{datacenter}-c")
 }
 
 /// Returns the port of the service of a client agent.

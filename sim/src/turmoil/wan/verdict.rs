@@ -40,6 +40,10 @@ pub const INVARIANTS: &[Invariant] = &[
     ("panic", "no assertion in the program fails"),
 ];
 
+/// Only the clients of a scenario file check this one.
+pub(crate) const LOCK_INVARIANT: Invariant =
+    ("LK-4", "each new holder of a lock gets a greater fencing token");
+
 /// The results of the checks so far. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Verdicts(Rc<RefCell<State>>);
@@ -65,7 +69,8 @@ pub struct Violation {
 impl Verdicts {
     /// Counts a check of the invariant `id`, and records a violation unless it `holds`.
     pub fn check(&self, id: &'static str, holds: bool, text: impl FnOnce() -> String) {
-        debug_assert!(INVARIANTS.iter().any(|it| it.0 == id), "{id} is not in the list");
+        let mut all = INVARIANTS.iter().chain([&LOCK_INVARIANT]);
+        debug_assert!(all.any(|it| it.0 == id), "{id} is not in the list");
         let mut state = self.0.borrow_mut();
         *state.counts.entry(id).or_default() += 1;
         if !holds {
@@ -75,7 +80,7 @@ impl Verdicts {
     }
 
     /// Sets the time for checks outside of the simulated hosts.
-    pub(super) fn at(&self, now: Duration) {
+    pub(crate) fn at(&self, now: Duration) {
         self.0.borrow_mut().now = now;
     }
 

@@ -1,5 +1,6 @@
 //! The command line of the simulator.
 //!
+//! * `sim run FILE` runs a scenario file, and reports what its clients saw.
 //! * `sim run --seed 17` runs one seed of level A and prints its trace.
 //! * `sim run --scenario wan-cut --seed 42` runs a scenario of level B. `sim list` prints all scenarios.
 //! * `sim swarm --seeds 1000` runs many seeds and reports violations.
@@ -9,6 +10,8 @@
 //! * `sim meta` runs seeds in two processes each and compares them.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
+
+mod file;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -48,11 +51,13 @@ struct Arguments {
 enum Task {
     /// Print the scenarios of level B.
     List,
-    /// Run one seed and print its events.
+    /// Run a scenario file and report what its clients saw, or run one seed and print its events.
     Run {
-        /// The seed.
-        #[arg(long)]
-        seed: u64,
+        #[command(flatten)]
+        file: file::Arguments,
+        /// The seed. The default for a file is 1.
+        #[arg(long, required_unless_present = "file")]
+        seed: Option<u64>,
         /// Print only the hash of the run.
         #[arg(long)]
         hash: bool,
@@ -280,7 +285,18 @@ enum FuzzTarget {
 type Verdict = Result<bool, String>;
 
 fn main() -> ExitCode {
-    let verdict = execute(Arguments::parse().task).inspect_err(|it| eprintln!("{it}"));
+    let task = Arguments::parse_from(std::env::args_os().map(file::with_two_dashes)).task;
+    if let Task::Run {
+        file: file @ file::Arguments { file: Some(path), .. },
+        seed,
+        all,
+        output,
+        ..
+    } = &task
+    {
+        return file.run(path, seed.unwrap_or(1), *all, output.html.as_deref());
+    }
+    let verdict = execute(task).inspect_err(|it| eprintln!("{it}"));
     if verdict == Ok(true) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -302,7 +318,8 @@ fn execute(task: Task) -> Verdict {
             }
             Ok(true)
         }
-        Task::Run { seed, hash, size, output, all, level } => {
+        Task::Run { seed, hash, size, output, all, level, file: _ } => {
+            let seed = seed.expect("a run without a file has a seed");
             if let Some(scenario) = level.scenario() {
                 return run_scenario(scenario, seed, size, (hash, all), output.html);
             }

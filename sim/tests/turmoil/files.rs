@@ -1,0 +1,76 @@
+//! Scenario files, as `sim run FILE` runs them.
+
+use std::fs;
+use std::rc::Rc;
+
+use tribune_sim::scenario::{self, Report, Scenario, Timeline, WorstCase, shrink};
+use tribune_sim::turmoil::tap::Tap;
+
+use crate::for_each_seed;
+
+const SMALL: &str = r#"
+datacenter "dc1" { servers = 1, agents = 2 }
+service "web" { on = "dc1-a2", check_interval = "1s" }
+client "app" { on = "dc1-a1", lookup = "web" }
+client "writer" { on = "dc1-a1", write = "key" }
+fault { crash = "dc1-n1", at = "1s", for = "100ms" }
+fault { fail_check = "web", on = "dc1-a2", at = "8s", for = "2s..8s" }
+duration = "20s"
+expect "app" { failed_at_most = "1s" }
+"#;
+
+fn run(scenario: &Scenario, seed: u64) -> Report {
+    let timeline = Timeline::draw(scenario, seed);
+    scenario::run(Rc::new(scenario.clone()), timeline, &Tap::default(), &mut |_| {}).unwrap().0
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_example_meets_its_expectations() {
+    for name in ["zone-loss", "failover", "lock", "replicated-keys", "three-or-five"] {
+        let text = fs::read_to_string(format!("scenarios/{name}.hcl")).unwrap();
+        let scenario = Scenario::parse(&text).unwrap();
+        for_each_seed(5, |seed| {
+            let report = run(&scenario, seed);
+            assert!(report.has_passed(&scenario), "{}", report.text(&scenario, name));
+            assert!(report.rows.iter().any(|it| !it.periods.is_empty()), "{name} has no effect");
+        });
+    }
+}
+
+#[test]
+fn an_unmet_expectation_shrinks_to_its_fault_and_repeats() {
+    let scenario = Scenario::parse(SMALL).unwrap();
+    let report = run(&scenario, 1);
+    assert_eq!(report.json(&scenario), run(&scenario, 1).json(&scenario));
+    let (needed, _) = shrink(&scenario, &report, || {}).expect("the only instance fails");
+    assert_eq!(needed.fault_count(), 1);
+    assert_eq!(needed.json(&scenario)[0]["Text"], "failure of web on dc1-a2");
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn the_worst_case_is_the_seed_with_the_longest_outage() {
+    let scenario = Scenario::parse(SMALL).unwrap();
+    let expectation = |report: &Report| report.json(&scenario)["Expectations"][0].clone();
+    let all = (0..6).map(|seed| expectation(&run(&scenario, seed)));
+    let longest = all.rev().max_by_key(|it| (it["Longest"].as_f64().unwrap() * 1e3) as u64);
+    let found = WorstCase::search(&scenario, (0, 6), 2, || {}).unwrap();
+    assert_eq!(Some(expectation(found.worst(&scenario))), longest);
+    assert!(!found.has_passed(&scenario));
+}
+
+#[test]
+fn a_client_has_only_the_permissions_of_its_policy() {
+    let scenario = Scenario::parse(
+        r#"datacenter "dc1" { servers = 1 }
+           settings "all" { secure = true }
+           policy "narrow" { rules = "key \"mine\" { policy = \"write\" }" }
+           client "allowed" { on = "all", write = "mine", policy = "narrow" }
+           client "denied" { on = "all", write = "other", policy = "narrow" }
+           duration = "2s""#,
+    );
+    let rows = run(&scenario.unwrap(), 0).rows;
+    assert_eq!(rows[0].periods, []);
+    assert!(rows[1].periods[0].detail.starts_with("403 "), "{rows:?}");
+}

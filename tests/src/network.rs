@@ -72,6 +72,12 @@ impl Network {
         assert!(ip_command(&format!("-n {from} neigh replace {to} {unused}")));
     }
 
+    /// Undoes [`cut`](Self::cut).
+    pub fn restore(&self, from: usize, to: usize) {
+        let (from, to) = (self.namespace(from), self.ip(to));
+        assert!(ip_command(&format!("-n {from} neigh del {to} dev eth0")));
+    }
+
     /// Drops all packets between two places, in both directions.
     pub fn partition(&self, one: usize, other: usize) {
         self.cut(one, other);

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use tokio::net::TcpListener;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::sleep;
 use tribune_io::net::TokioNet;
@@ -65,7 +66,8 @@ fn compare(name: &str) -> bool {
             if seen.is_zero() && most.is_zero() {
                 continue;
             }
-            let has_same_trouble = if seen.is_zero() { least.is_zero() } else { !most.is_zero() };
+            let has_same_trouble =
+                if seen.is_zero() { least < BRIEF } else { !most.is_zero() || seen < BRIEF };
             let agrees = has_same_trouble && least <= seen + MARGIN && seen <= most + MARGIN;
             let verdict = if agrees { "" } else { "  WRONG" };
             println!(
@@ -144,7 +146,11 @@ impl Machines {
     }
 
     async fn run(mut self, mut timeline: Timeline) -> Report {
-        let endpoint = |it: &Agent| Endpoint { http: it.http, dns: it.dns, check: Some(it.http) };
+        // It stands for all instances. No cut affects the address of the bridge.
+        let instance = TcpListener::bind((Network::BRIDGE, 0)).await.unwrap();
+        let check = instance.local_addr().ok();
+        spawn_local(async move { while instance.accept().await.is_ok() {} });
+        let endpoint = |it: &Agent| Endpoint { http: it.http, dns: it.dns, check };
         let endpoints = self.agents.iter().map(endpoint).collect();
         let token = self.agents[0].token.clone().unwrap_or_default();
         let cluster = Cluster { net: TokioNet, endpoints, token, clock: now };
@@ -198,6 +204,9 @@ fn now() -> Duration {
 }
 
 const SEEDS: u64 = 10;
+
+/// Shorter trouble depends on the moment of a single request, or on how fast a process starts.
+const BRIEF: Duration = Duration::from_secs(1);
 
 /// How far a real outage may be outside of the range of the seeds.
 const MARGIN: Duration = Duration::from_secs(2);

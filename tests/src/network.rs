@@ -27,6 +27,9 @@ pub struct Network {
 }
 
 impl Network {
+    /// The address of the creating thread.
+    pub const BRIDGE: Ipv4Addr = Ipv4Addr::new(10, 128, 0, 254);
+
     /// Creates a network with `count` places.
     ///
     /// # Panics
@@ -45,7 +48,7 @@ impl Network {
         ip_command(&format!("netns add {hub}")).then_some(())?;
         let mut network = Self { hub: hub.clone(), home, places: Vec::new() };
         enter(&File::open(format!("/var/run/netns/{hub}")).ok()?).then_some(())?;
-        let address = format!("addr add {}/24 dev hub", ip(254));
+        let address = format!("addr add {}/24 dev hub", Self::BRIDGE);
         let bridged = ["link set lo up", "link add hub type bridge", &address, "link set hub up"];
         bridged.into_iter().all(ip_command).then_some(())?;
         for n in 1..=count {

@@ -115,6 +115,46 @@ impl Fault {
         Ok(Self { line: block.line, effect, targets, subject, start, length, in_turn, flap })
     }
 
+    /// Refuses a fault that can have no effect. The clients would pass a test that has not taken place.
+    pub(super) fn check_effect(
+        &self,
+        topology: &Topology,
+        workload: &Workload,
+    ) -> Result<(), Mistake> {
+        let refuse =
+            |cause: &str| Err(Mistake::at(self.line, format!("this fault has no effect: {cause}")));
+        let (mut known, mut has_roles) = (Machines::new(), false);
+        for target in &self.targets {
+            match target {
+                Target::Machines(machines) => known.extend(machines),
+                Target::Minority(it) if topology.servers(*it).count() < 3 => {
+                    return refuse("the quorum can spare no server");
+                }
+                Target::Role(Role::Follower(it)) if topology.servers(*it).count() < 2 => {
+                    return refuse("a single server has no follower");
+                }
+                Target::Minority(_) | Target::Role(_) => has_roles = true,
+            }
+        }
+        match &self.effect {
+            Effect::Isolate(others, _) | Effect::Slow(others, _)
+                if others.machines.is_subset(&known) && self.in_turn.is_none() =>
+            {
+                refuse("it leaves the links among its own machines alone, and there are no others")
+            }
+            Effect::FailCheck(it)
+                if !has_roles && workload.services[*it].machines.is_disjoint(&known) =>
+            {
+                refuse("the service has no instance on these machines")
+            }
+            Effect::PowerOff
+            | Effect::Crash
+            | Effect::Isolate(..)
+            | Effect::Slow(..)
+            | Effect::FailCheck(_) => Ok(()),
+        }
+    }
+
     /// Says what happens to `subject`.
     pub(super) fn describe(&self, subject: &str, workload: &Workload) -> String {
         let others = |word: &str, it: &Others| {

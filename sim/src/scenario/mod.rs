@@ -40,7 +40,7 @@ pub use search::{WorstCase, shrink};
 pub use settings::Settings;
 pub use timeline::{Conditions, Timeline};
 pub use topology::{Machine, Machines, Topology};
-use workload::Workload;
+use workload::{Policy, Workload};
 pub use world::run;
 
 /// The content of a scenario file.
@@ -90,10 +90,20 @@ impl Scenario {
         let workload = Workload::read(&file, &topology)?;
         let random_clients = RandomClients::read(&file, &workload)?;
         let defaults = random_clients.map_or_else(|| json!({}), |_| random_clients::settings());
-        let settings = Settings::read(&file, &topology, defaults)?;
+        let mut settings = Settings::read(&file, &topology, defaults)?;
+        if settings.configs.iter().all(|it| !it.acl.is_on()) {
+            let unused =
+                |it: &Policy| (format!("policy {}, without access control", it.name), it.line);
+            settings.left_out.extend(workload.policies.iter().map(unused));
+        }
         let mut faults = Vec::new();
         for block in file.blocks("fault")? {
-            faults.push(Fault::read(&block, &topology, &workload)?);
+            let fault = Fault::read(&block, &topology, &workload)?;
+            // Our own scenarios also run in sizes in which some of their faults are impossible.
+            if size.is_none() {
+                fault.check_effect(&topology, &workload)?;
+            }
+            faults.push(fault);
         }
         let duration = file.duration("duration", Duration::from_secs(1))?;
         let this = Self { topology, settings, workload, faults, duration, random_clients };
@@ -106,8 +116,13 @@ impl Scenario {
     }
 
     /// How long a run goes on after the last change of a fault, unless the file has a duration.
-    const fn recovery_time(&self) -> Duration {
-        if self.random_clients.is_some() { random_clients::RECOVERY_TIME } else { RECOVERY_TIME }
+    fn recovery_time(&self) -> Duration {
+        if self.random_clients.is_some() {
+            return random_clients::RECOVERY_TIME;
+        }
+        // A watch fails only when its wait is over.
+        let has_watch = self.workload.clients.iter().any(|it| it.watches);
+        if has_watch { program::BLOCK_MAX + RECOVERY_TIME / 3 } else { RECOVERY_TIME }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the worst case among many seeds, and the faults that an unmet expectation needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
@@ -100,7 +100,12 @@ impl WorstCase {
             Some(_) => format!("{}, with seed {seed}", it.line()),
             None => it.line(),
         });
-        text + &section("The worst that the clients saw", clients)
+        let missed = self.missed_faults().into_iter();
+        let missed = missed.map(|(what, seeds)| format!("{what}: in {seeds} of {count} seeds"));
+        text + &section(
+            "WARNING: faults that hit no machine, because none had the role then",
+            missed,
+        ) + &section("The worst that the clients saw", clients)
             + &section("Expectations", expectations)
             + &section("Invariants", invariants)
     }
@@ -128,10 +133,23 @@ impl WorstCase {
             "Seeds": self.0.len(),
             "Passed": self.has_passed(scenario),
             "NotSimulated": scenario.left_out_json(),
+            "MissedFaults": self.missed_faults(),
             "Worst": worst,
             "Expectations": Value::from_iter(expectations),
             "Invariants": invariants,
         })
+    }
+
+    /// The faults that have hit no machine, each with the number of such seeds.
+    fn missed_faults(&self) -> BTreeMap<&str, usize> {
+        let mut counts = BTreeMap::new();
+        for report in &self.0 {
+            let missed = report.timeline.steps.iter().filter(|it| it.machines.is_empty());
+            for text in BTreeSet::from_iter(missed.map(|it| it.text.as_str())) {
+                *counts.entry(text).or_default() += 1;
+            }
+        }
+        counts
     }
 
     fn worst_for(&self, scenario: &Scenario, expectation: usize) -> &Report {
@@ -143,7 +161,7 @@ impl WorstCase {
 
     fn longest(&self, client: usize) -> Vec<Longest<'_>> {
         let mut all = Vec::new();
-        for kind in Kind::TROUBLES {
+        for kind in Kind::TROUBLES.into_iter().chain([Kind::Off]) {
             let longest =
                 |it: &Report| it.periods(client, kind).into_iter().max_by_key(|it| it.0.length());
             let report = self.first_max(|it| longest(it).map(|it| it.0.length()));

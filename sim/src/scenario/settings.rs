@@ -5,7 +5,7 @@ use tribune_agent::config::{BuildError, Config, Host, Sources};
 use tribune_base::hcl;
 use tribune_base::id::{NodeId, Uuid};
 
-use super::block::{Block, Mistake};
+use super::block::{Block, Mistake, position};
 use super::topology::{Machines, Topology};
 use crate::turmoil::client::TOKEN;
 
@@ -48,6 +48,11 @@ impl Settings {
             check_keys(&block)?;
             let mut left_out = Vec::new();
             let modelled = modelled("", block.members.clone(), &mut left_out);
+            check_datacenters(&block, &modelled, topology)?;
+            let has_server = machines.iter().any(|it| topology.machines[*it].is_server);
+            if !has_server && block.has("kv_replication") {
+                return Err(block.mistake("kv_replication", "has an effect only on servers"));
+            }
             for path in left_out {
                 let line = block.line_of(&path);
                 let is_secure = path == "secure" && block.flag("secure")?;
@@ -112,6 +117,20 @@ fn check_keys(block: &Block<'_>) -> Result<(), Mistake> {
         }
         Ok(_) | Err(BuildError::Invalid(_)) => Ok(()),
     }
+}
+
+/// Refuses the name of a datacenter that the file lacks. An agent cannot know that, and would wait for it.
+fn check_datacenters(
+    block: &Block<'_>,
+    settings: &Value,
+    topology: &Topology,
+) -> Result<(), Mistake> {
+    for path in ["primary_datacenter", "kv_replication.source_datacenter"] {
+        if let Some(name) = path.split('.').fold(settings, |it, name| &it[name]).as_str() {
+            position(&name.to_ascii_lowercase(), topology.datacenter_names(), block.line_of(path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the members that the simulation models, and adds the paths of the others to `left_out`.

@@ -155,6 +155,12 @@ impl Topology {
         block.allow(&["between", "round_trip"])?;
         let time = block.span("round_trip", Duration::ZERO)?;
         let time = time.ok_or_else(|| block.missing("round_trip"))?;
+        if ROUND_TRIP_MAX < time.longest() {
+            return Err(block.mistake(
+                "round_trip",
+                "must be at most 1s. The fault slow can have a longer one",
+            ));
+        }
         let mut between = BTreeSet::new();
         for name in block.texts("between")? {
             between.insert(position(name, self.datacenter_names(), block.line_of("between"))?);
@@ -214,6 +220,9 @@ fn check_unreserved(name: &str, line: usize) -> Result<(), Mistake> {
     }
     Ok(())
 }
+
+/// With a longer one, the datacenters may never find each other.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// Between two datacenters, unless the file has another.
 const ROUND_TRIP: Duration = Duration::from_millis(40);

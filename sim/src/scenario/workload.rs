@@ -205,7 +205,13 @@ impl Workload {
         if policy.is_some() && mode == Mode::Dns {
             return Err(block.mistake("policy", "needs another mode: DNS has the agent's token"));
         }
-        let time = |name| block.duration(name, Duration::from_millis(50));
+        let interval = block.duration("interval", Duration::from_millis(50))?;
+        if interval.is_some_and(|it| INTERVAL_MAX < it) {
+            return Err(block.mistake(
+                "interval",
+                "must be at most 30s, or the client could miss the whole run",
+            ));
+        }
         self.clients.push(Client {
             name,
             line: block.line,
@@ -215,8 +221,8 @@ impl Workload {
             watches,
             datacenter: block.choice("datacenter", topology.datacenter_names())?,
             policy,
-            interval: time("interval")?.unwrap_or(Duration::from_millis(200)),
-            timeout: time("timeout")?.unwrap_or(Duration::from_secs(2)),
+            interval: interval.unwrap_or(Duration::from_millis(200)),
+            timeout: block.duration("timeout", TIMEOUT_MIN)?.unwrap_or(Duration::from_secs(2)),
         });
         if PROGRAMS_MAX < self.clients.iter().map(|it| it.machines.len()).sum() {
             let cause =
@@ -321,6 +327,11 @@ impl Expectation {
         format!("{client} never {verb} for more than {}", duration::format(self.limit))
     }
 }
+
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// Each message takes a step of simulated time, so a write takes up to 70 ms.
+const TIMEOUT_MIN: Duration = Duration::from_millis(250);
 
 /// The default of `tribune lock` for the TTL and for the lock delay.
 const LOCK_TIME: Duration = Duration::from_secs(15);

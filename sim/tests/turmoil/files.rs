@@ -74,3 +74,15 @@ fn a_client_has_only_the_permissions_of_its_policy() {
     assert_eq!(rows[0].periods, []);
     assert!(rows[1].periods[0].detail.starts_with("403 "), "{rows:?}");
 }
+
+#[test]
+fn a_slow_reader_has_no_trouble_without_a_fault() {
+    let scenario = Scenario::parse(
+        r#"datacenter "dc1" { servers = 1 }
+           policy "unused" { rules = "" }
+           client "reader" { on = "all", read = "key", interval = "30s", policy = "unused" }
+           client "writer" { on = "all", write = "key" }
+           duration = "2s""#,
+    );
+    assert_eq!(run(&scenario.unwrap(), 0).rows[0].periods, []);
+}

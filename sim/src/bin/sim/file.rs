@@ -23,10 +23,10 @@ pub(crate) struct Arguments {
     #[arg(conflicts_with_all = ["hash", "servers", "agents", "mode", "tail", "level", "scenario"])]
     pub(crate) file: Option<PathBuf>,
     /// Run this number of seeds of the file, and report the worst case.
-    #[arg(long, requires = "file", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    #[arg(long, requires = "file", conflicts_with = "scenario", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     seeds: Option<u64>,
     /// The format of the report.
-    #[arg(long, requires = "file", value_enum)]
+    #[arg(long, requires = "file", conflicts_with = "scenario", value_enum)]
     format: Option<Format>,
     /// Print the events of the file's run before its report.
     #[arg(long, requires = "file", conflicts_with_all = ["seeds", "format"])]

@@ -44,7 +44,7 @@ impl<N: Net> Program<N> {
                 self.edit_writes(key, |it| it.acknowledged.push((number, self.all.now())));
             }
             self.record(begin, Vec::from_iter(error.map(|it| (Kind::Failed, it))));
-            sleep(self.client.interval.saturating_sub(self.all.now() - begin)).await;
+            sleep(self.interval().saturating_sub(self.all.now() - begin)).await;
         }
     }
 

@@ -208,6 +208,7 @@ impl<N: Net> Program<N> {
             }
             self.record(self.all.now(), vec![(Kind::Off, String::new())]);
             self.until_power_is(true).await;
+            sleep(START_DELAY).await;
         }
     }
 
@@ -225,6 +226,12 @@ impl<N: Net> Program<N> {
         while self.all.conditions.borrow().off.contains(&self.machine) == is_on {
             sleep(POWER_INTERVAL).await;
         }
+    }
+
+    /// The time between two requests. A slow program must not begin the timeline with an answer from its start.
+    fn interval(&self) -> Duration {
+        let has_begun = self.all.origin.get().is_some();
+        if has_begun { self.client.interval } else { self.client.interval.min(WARM_UP_INTERVAL) }
     }
 
     /// Records what has happened since `begin`.
@@ -286,8 +293,13 @@ const fn instance(port: u16) -> (usize, usize) {
 /// How long the programs run before the timeline begins, so that their agents have cached their lookups.
 const WARM_UP: Duration = Duration::from_secs(6);
 
+const WARM_UP_INTERVAL: Duration = Duration::from_millis(200);
+
+/// When the power returns, programs start after their agent.
+const START_DELAY: Duration = Duration::from_secs(1);
+
 const POWER_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pause of a program after an error, and the longest time for which it lets a request block.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const BLOCK_MAX: Duration = Duration::from_secs(60);
+pub(super) const BLOCK_MAX: Duration = Duration::from_secs(60);

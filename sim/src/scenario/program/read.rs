@@ -40,7 +40,7 @@ impl<N: Net> Program<N> {
                     this.record(begin, this.judge(begin, &content));
                 });
             }
-            sleep(self.client.interval).await;
+            sleep(self.interval()).await;
         }
     }
 
@@ -62,7 +62,7 @@ impl<N: Net> Program<N> {
                 let now = self.all.now();
                 let seen = self.judge(now, &last.borrow());
                 self.record(now, seen);
-                sleep(self.client.interval).await;
+                sleep(self.interval()).await;
             }
         };
         tokio::join!(biased; follow, judge);

@@ -53,7 +53,7 @@ impl<N: Net> Programs<N> {
 
     async fn create_tokens(&self, server: usize) -> Result<(), Mistake> {
         let config = &self.scenario.settings.configs[server];
-        if config.primary_datacenter != config.datacenter {
+        if config.primary_datacenter != config.datacenter || !config.acl.is_on() {
             return Ok(());
         }
         for (number, policy) in self.scenario.workload.policies.iter().enumerate() {

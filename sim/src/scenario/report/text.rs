@@ -58,7 +58,7 @@ impl Report {
 
     fn outage_lines(&self, scenario: &Scenario, client: usize) -> Vec<String> {
         let mut lines = Vec::new();
-        for kind in Kind::TROUBLES.into_iter().chain([Kind::Holds]) {
+        for kind in Kind::TROUBLES.into_iter().chain([Kind::Holds, Kind::Off]) {
             let mut outages = outages(self.periods(client, kind), kind != Kind::Holds);
             outages.sort_by_key(|it| std::cmp::Reverse(it.longest));
             let rest = outages.split_off(outages.len().min(LINES_MAX));
@@ -106,7 +106,10 @@ impl Step {
     /// What it does, with the machines that its selectors stand for.
     pub(super) fn describe(&self, scenario: &Scenario) -> String {
         let is_named = |it: &usize| self.text.contains(scenario.topology.name(*it));
-        if !self.machines.is_empty() && self.machines.iter().all(is_named) {
+        if self.machines.is_empty() {
+            return format!("{} (WARNING: no machine had this role then)", self.text);
+        }
+        if self.machines.iter().all(is_named) {
             return self.text.clone();
         }
         format!("{} ({})", self.text, scenario.topology.list(&self.machines))

@@ -528,7 +528,14 @@ impl From<Refusal> for Error {
 
 impl From<Gap> for Error {
     fn from(gap: Gap) -> Self {
-        Refusal::from(gap).into()
+        // Receipts replicate the text of a refusal, so that keeps its escapes.
+        let (Gap::Off(key) | Gap::Forgotten(key)) = &gap;
+        let escaped = key.escape_ascii().to_string();
+        let readable = str::from_utf8(key)
+            .map_or_else(|_| escaped.clone(), |it| it.escape_debug().to_string());
+        let refusal = Refusal::from(gap);
+        let text = refusal.text.replacen(&format!("\"{escaped}\""), &format!("\"{readable}\""), 1);
+        Refusal { text, ..refusal }.into()
     }
 }
 

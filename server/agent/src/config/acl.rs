@@ -59,6 +59,7 @@ impl Checker<'_> {
             token_ttl: settings
                 .span("acl.token_ttl")
                 .unwrap_or_else(|| self.span("acl_ttl", "30s")),
+            token_lifetime_max: self.span("acl.max_token_lifetime", "24h"),
             key_list_policy: self
                 .flag("acl.enable_key_list_policy", self.flag("acl_enable_key_list_policy", false)),
             plain_key_sets: self.flag("acl.enable_plain_http_key_sets", false),

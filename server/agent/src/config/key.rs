@@ -325,6 +325,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("allow_unguarded", Bool),
     reloaded("acl.enabled", Bool),
     reloaded("acl.mode", Text),
+    reloaded("acl.max_token_lifetime", Duration),
     reloaded("acl.readable_secrets", Bool),
     reloaded("acl.default_policy", Text),
     reloaded("acl.down_policy", Text),

@@ -23,6 +23,9 @@ pub(crate) struct Bootstrap {
     /// With -reset: the data directory of that server. Writing to it proves that you own the server.
     #[arg(long, value_name = "path")]
     data_dir: Option<PathBuf>,
+    /// Print nothing but the secret of the new token.
+    #[arg(long)]
+    secret_only: bool,
     /// A file with the secret for the token, or `-` for the standard input. [default: a random one]
     #[arg(value_name = "FILE")]
     file: Option<String>,
@@ -59,6 +62,9 @@ impl Bootstrap {
             advice = "\nCheck that -data-dir belongs to the server at -http-addr.";
         }
         let token = token.map_err(|error| format!("Failed ACL bootstrapping: {error}{advice}"))?;
+        if self.secret_only {
+            return print::secret(&token, terminal);
+        }
         print::either(&self.format, terminal, &token, &print::object(&TOKEN, &token, false));
         Ok(())
     }

@@ -137,6 +137,7 @@ pub(super) static TOKEN: Kind = Kind {
         ("expanded", &[Read], Switch, "Also show the token's roles and the rules of all its policies"),
         ("accessor", &[Create], Text("AccessorID"), "The accessor ID, a UUID [default: a random one]"),
         ("secret", &[Create], Text("SecretID"), "The secret, a UUID [default: a random one]"),
+        ("secret-only", &[Verb::Clone, Create], Switch, "Print nothing but the secret of the new token"),
         ("local", &[Create], True("Local"), "The token is valid in this datacenter only"),
         ("expires-ttl", &[Create], Text("ExpirationTTL"), "The time after which the token is deleted, such as 1h"),
         ("role-name", WRITE, Replace("Roles", Name), "A role, by its name"),

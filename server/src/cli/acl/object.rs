@@ -27,10 +27,17 @@ impl ObjectCommand {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let client = connect(&self.target, terminal)?;
         let (kind, noun) = (self.kind, self.kind.noun());
-        let mut put = |path: &str, object, failure: &str| {
-            let body = self.edit(object, &client, terminal)?.to_string();
-            let reply = client.put(path, &[], body).and_then(Reply::json::<Value>);
-            reply.map_err(|error| Failure::new(format!("{failure}: {error}")))
+        let mut put = |path: &str, old: Value, failure: &str| {
+            let new = self.edit(old.clone(), &client, terminal)?;
+            let reply = client.put(path, &[], new.to_string()).and_then(Reply::json::<Value>);
+            let written = reply.map_err(|error| Failure::new(format!("{failure}: {error}")))?;
+            let is_same = new.as_object().into_iter().flatten().all(|(name, it)| old[name] == *it);
+            if self.verb == Verb::Update && is_same && !self.is_set("no-merge") {
+                terminal.note(format!(
+                    "Warning: nothing was changed. The {noun} has these values already."
+                ));
+            }
+            Ok::<_, Failure>(written)
         };
         let value = match self.verb {
             Verb::Create => put(
@@ -55,18 +62,22 @@ impl ObjectCommand {
             }
             Verb::Delete => {
                 let id = self.id(&client)?;
-                // As in the original, the deletion of an unknown token succeeds.
-                let is_unknown = kind.name == TOKEN.name
-                    && client.get(&kind.path(&id), &[]).is_ok_and(|it| is_unknown_token(&it));
+                // As in the original, the deletion of an unknown object succeeds.
+                let known = client.get(&kind.path(&id), &[]);
                 let reply = client.delete(&kind.path(&id), &[]).and_then(Reply::ok);
                 reply.map_err(|error| format!("Error deleting {noun} {id:?}: {error}"))?;
                 terminal.line(format!("{} {id:?} deleted successfully", capitalize(&noun)));
-                if is_unknown {
-                    terminal.note(format!("Warning: nothing was deleted. {NO_ACCESSOR}"));
+                if known.is_ok_and(|it| it.status == 404 || is_unknown_token(&it)) {
+                    let list = format!("`tribune acl {} list` shows those that exist.", kind.name);
+                    let advice = if kind.name == TOKEN.name { NO_ACCESSOR } else { &list };
+                    terminal.note(format!("Warning: nothing was deleted. {advice}"));
                 }
                 return Ok(());
             }
         };
+        if self.is_set("secret-only") {
+            return print::secret(&value, terminal);
+        }
         let show = if self.verb == Verb::List { print::list } else { print::object };
         print::either(&self.format, terminal, &value, &show(kind, &value, self.is_set("meta")));
         Ok(())

@@ -6,7 +6,7 @@ use tribune_base::json::items;
 
 use super::kind::{Field, GRANT_LISTS, Kind, POLICY, ROLE, Show};
 use crate::cli::format::{Format, indented};
-use crate::cli::terminal::Terminal;
+use crate::cli::terminal::{Failure, Terminal};
 
 /// Prints `value` as JSON, or else the text for people.
 pub(super) fn either(format: &Format, terminal: &mut Terminal<'_>, value: &Value, pretty: &str) {
@@ -15,6 +15,13 @@ pub(super) fn either(format: &Format, terminal: &mut Terminal<'_>, value: &Value
     } else if !pretty.is_empty() {
         terminal.line(pretty);
     }
+}
+
+/// Prints the secret of a new token.
+pub(super) fn secret(token: &Value, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+    let secret = token["SecretID"].as_str().filter(|it| !it.is_empty());
+    terminal.line(secret.ok_or_else(|| Failure::new("The response has no secret"))?);
+    Ok(())
 }
 
 pub(super) fn object(kind: &Kind, value: &Value, meta: bool) -> String {

@@ -193,7 +193,8 @@ impl Server<'_> {
                 token.expires = Some(self.now + ttl);
             }
             token.expires.map_or(Ok(()), |at| {
-                check_lifetime(Duration::from_millis(at.0.saturating_sub(self.now.0)))
+                let lifetime = Duration::from_millis(at.0.saturating_sub(self.now.0));
+                check_lifetime(lifetime, self.context.acl.token_lifetime_max)
             })?;
         }
         require(
@@ -312,7 +313,7 @@ impl Server<'_> {
     }
 }
 
-fn check_lifetime(lifetime: Duration) -> Result<(), Error> {
+fn check_lifetime(lifetime: Duration, max: Duration) -> Result<(), Error> {
     let text = |side, limit| {
         format!(
             "ExpirationTime cannot be {side} than {} in the future (was {})",
@@ -321,8 +322,7 @@ fn check_lifetime(lifetime: Duration) -> Result<(), Error> {
         )
     };
     require(LIFETIME_MIN <= lifetime, text("less", LIFETIME_MIN))?;
-    require(lifetime <= LIFETIME_MAX, text("more", LIFETIME_MAX))
+    require(lifetime <= max, text("more", max))
 }
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);
-const LIFETIME_MAX: Duration = Duration::from_secs(86_400);

@@ -25,6 +25,9 @@ pub struct Settings {
     pub down_policy: DownPolicy,
     /// With [`DownPolicy::Deny`]: how old the copy of the primary datacenter's tokens may be.
     pub token_ttl: Duration,
+    /// The latest expiry of a new token that has one.
+    #[doc(hidden)]
+    pub token_lifetime_max: Duration,
     /// Whether a list of keys needs the access `list` to its prefix.
     pub key_list_policy: bool,
     /// Whether an auth method may fetch its keys from another machine without TLS.
@@ -128,6 +131,7 @@ impl Default for Settings {
             allows_connections: None,
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
+            token_lifetime_max: Duration::from_hours(24),
             key_list_policy: false,
             plain_key_sets: false,
             readable_secrets: true,

@@ -459,8 +459,8 @@ impl Home {
              addresses that {node} is told to join.",
             describe(tags)
         );
-        let advice =
-            "If you have rebuilt the servers, restore their data. Otherwise correct retry_join.";
+        let advice = "If you have rebuilt the servers and restored their data, nothing is left to do: another restore would lose \
+             the writes since. If they are still empty, restore them. Otherwise correct retry_join.";
         let finding = Severity::Notice.finding("cluster_changed", node, problem, advice);
         cx.event(Event::Found(Box::new(finding.clone())));
         self.change = Some((finding, cx.now()));

@@ -31,9 +31,12 @@ fn meant_command(root: &Command, path: &[String], name: &str) -> Option<String> 
         return Some(format!("{parent} {sibling}"));
     }
     // The name of a group is missing, as in `tribune diagnose`.
-    let mut below = leaves(command_at(root, path));
-    below.retain(|it| it.1.get_name() == name);
-    if let [(rest, _)] = &below[..] {
+    let mut below = Vec::new();
+    for (rest, _) in leaves(command_at(root, path)) {
+        below.extend(rest.iter().position(|it| it == name).map(|at| rest[..=at].to_vec()));
+    }
+    below.dedup();
+    if let [rest] = &below[..] {
         return Some(format!("{parent} {}", rest.join(" ")));
     }
     nearest(name, &siblings).map(|it| format!("{parent} {it}"))

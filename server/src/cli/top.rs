@@ -1,12 +1,12 @@
 //! `tribune top`
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 use tribune_api::traffic::{self, CallerRow, Load, TargetRow, bytes_text, rate_text};
+use tribune_client::command::keyboard::wait_for_quit;
 
 use super::client::{Client, Reply};
 use super::config::open;
@@ -16,7 +16,7 @@ use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::text::one_line;
 
-/// Show the heaviest callers and targets of the last five seconds. In a terminal, it repeats until Ctrl-C
+/// Show the heaviest callers and targets of the last five seconds. In a terminal, it repeats until q or Ctrl-C
 #[derive(Args, Debug)]
 pub(crate) struct Top {
     /// Ask all agents of the datacenter.
@@ -76,7 +76,9 @@ impl Top {
         }
         while terminal.out.write_all(CLEAR_SCREEN).is_ok() {
             terminal.line(&text);
-            thread::sleep(INTERVAL);
+            if wait_for_quit(INTERVAL) {
+                break;
+            }
             // An agent under load may refuse a request, or restart.
             text = self.fetch(&client, &mut descriptions).map_or_else(|it| it, |it| self.text(&it));
         }

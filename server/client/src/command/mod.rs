@@ -3,6 +3,8 @@
 pub mod client;
 pub mod colour;
 pub mod hint;
+#[doc(hidden)]
+pub mod keyboard;
 pub mod table;
 pub mod target;
 pub mod terminal;

@@ -117,6 +117,20 @@ groups:
         for: 10m
         annotations:
           summary: "Scheduled backups on {{ $labels.subject }} fail."
+      - alert: TribuneBackupOld
+        expr: |
+          min by (datacenter) (consul_backup_age) > 2 * max by (datacenter) (consul_backup_interval)
+            or min by (datacenter) (consul_backup_age) > 26 * 3600 unless on (datacenter) consul_backup_interval
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup is {{ $value | humanizeDuration }} old."
+      - alert: TribuneNoBackup
+        expr: max by (datacenter) (consul_raft_term) unless on (datacenter) consul_backup_age
+        for: 26h
+        labels: { severity: warning }
+        annotations:
+          summary: "The servers know of no backup."
       - alert: TribuneLoginFailed
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="login_failed"})
         for: 10m

@@ -26,7 +26,13 @@ pub(crate) struct Downloads(Arc<Mutex<BTreeMap<Uuid, mpsc::Sender<PieceRequest>>
 type PieceRequest = (u64, oneshot::Sender<Bytes>);
 
 impl Downloads {
-    pub(crate) fn start(&self, id: Uuid, backup: Backup) -> Result<(), Error> {
+    /// `on_end` gets the size of the archive, once the client has taken all of it.
+    pub(crate) fn start(
+        &self,
+        id: Uuid,
+        backup: Backup,
+        on_end: impl FnOnce(u64) + Send + 'static,
+    ) -> Result<(), Error> {
         let mut all = self.lock();
         all.retain(|_, it| !it.is_closed());
         if DOWNLOADS_MAX <= all.len() {
@@ -37,7 +43,7 @@ impl Downloads {
         // Writing fails only if the client has given up.
         in_background(move || _ = PieceWriter { piece: Vec::new(), sender }.write_archive(&backup))
             .map_err(|_| Error::Overloaded)?;
-        tokio::spawn(serve(pieces, requests));
+        tokio::spawn(serve(pieces, requests, on_end));
         all.insert(id, requester);
         Ok(())
     }
@@ -55,18 +61,23 @@ impl Downloads {
 }
 
 /// Answers requests for the next piece, and for the last one again, whose response may have been lost.
-async fn serve(mut pieces: mpsc::Receiver<Bytes>, mut requests: mpsc::Receiver<PieceRequest>) {
-    let (mut next, mut last) = (0, Bytes::new());
+async fn serve(
+    mut pieces: mpsc::Receiver<Bytes>,
+    mut requests: mpsc::Receiver<PieceRequest>,
+    on_end: impl FnOnce(u64),
+) {
+    let (mut next, mut last, mut size) = (0, Bytes::new(), 0);
     while let Ok(Some((number, reply))) = timeout(IDLE_MAX, requests.recv()).await {
         if number == next {
             let Some(piece) = pieces.recv().await else { return };
+            size += piece.len() as u64;
             (next, last) = (next + 1, piece);
         }
         if next.checked_sub(1) == Some(number)
             && reply.send(last.clone()).is_ok()
             && last.is_empty()
         {
-            return;
+            return on_end(size);
         }
     }
 }
@@ -116,19 +127,23 @@ mod tests {
     #[tokio::test]
     async fn a_piece_can_be_requested_again_but_not_skipped() {
         let (downloads, download) = (Downloads::default(), Uuid(1));
-        downloads.start(download, backup()).unwrap();
+        let (ended, size) = oneshot::channel();
+        downloads.start(download, backup(), |it| _ = ended.send(it)).unwrap();
         let take = |number| downloads.take(Piece { download, number });
         assert_eq!(take(1).await, None);
         let first = take(0).await.unwrap();
         load(&*first).unwrap();
-        assert_eq!(take(0).await, Some(first));
+        assert_eq!(take(0).await, Some(first.clone()));
         assert_eq!(take(1).await, Some(Bytes::new()));
+        assert_eq!(size.await, Ok(first.len() as u64));
     }
 
     #[tokio::test(start_paused = true)]
     async fn abandoned_downloads_make_room_for_new_ones() {
         let downloads = Downloads::default();
-        let start = |id: usize| downloads.start(Uuid(id as u128), backup());
+        let start = |id: usize| {
+            downloads.start(Uuid(id as u128), backup(), |_| unreachable!("no download ends"))
+        };
         (0..DOWNLOADS_MAX).for_each(|it| start(it).unwrap());
         assert_eq!(start(99).unwrap_err().status(), 429);
         tokio::time::sleep(2 * IDLE_MAX).await;

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
+use tribune_api::diagnosis::BackupRecord;
 use tribune_base::time::{Duration, WallTime};
 
 use super::archive::{self, Meta};
@@ -68,6 +69,15 @@ impl Schedule {
     /// The file of the newest backup.
     pub fn newest(&self, now: WallTime) -> Option<PathBuf> {
         self.files(now, EXTENSION).pop().map(|it| it.1)
+    }
+
+    /// Describes the newest backup, as one of the server with this name.
+    #[doc(hidden)]
+    pub fn newest_record(&self, now: WallTime, server: &str) -> Option<BackupRecord> {
+        let (time, file) = self.files(now, EXTENSION).pop()?;
+        let (size, path) = (file.metadata().ok()?.len(), std::path::absolute(file).ok()?);
+        let (server, path) = (server.to_owned(), Some(path.display().to_string()));
+        Some(BackupRecord { time, server, path, size, interval: Some(self.interval) })
     }
 
     /// Stores a backup like [`save`], and then deletes the oldest ones and those that a crash left incomplete.

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
+use tribune_api::diagnosis::BackupRecord;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, ReadMeta, Response};
 use tribune_api::plan::Read;
-use tribune_api::snapshot::{Download, Piece};
+use tribune_api::snapshot::{Download, Piece, Purpose};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call};
@@ -16,10 +17,8 @@ use crate::handle::AgentHandle;
 /// Executes a step of a download.
 pub(crate) async fn answer(agent: &AgentHandle, download: Download) -> Result<Answer, Error> {
     let (meta, body, next) = match download {
-        Download::Begin(read) => {
-            let (meta, download) = begin(agent, *read).await?;
-            (meta, Bytes::new(), Some(Piece { download, number: 0 }))
-        }
+        Download::Begin(read) => begin(agent, *read, Purpose::Backup(None)).await?,
+        Download::BeginFor(read, purpose) => begin(agent, *read, purpose).await?,
         Download::Piece(piece) => {
             match timeout(WAIT_MAX, agent.shared().edge.downloads.take(piece)).await {
                 Ok(Some(body)) if body.is_empty() => (None, body, None),
@@ -33,13 +32,25 @@ pub(crate) async fn answer(agent: &AgentHandle, download: Download) -> Result<An
     Ok(Response { content: Content::Archive, meta, body, next, ..Response::empty(200) }.into())
 }
 
-async fn begin(agent: &AgentHandle, read: Read) -> Result<(Option<ReadMeta>, Uuid), Error> {
+async fn begin(
+    agent: &AgentHandle,
+    read: Read,
+    purpose: Purpose,
+) -> Result<(Option<ReadMeta>, Bytes, Option<Piece>), Error> {
     let fresh = Answer::from(agent.submit(Call::Read { read, seen: None }).await?);
     // The agent publishes its view before it replies, so this one is at least as fresh as the read.
-    let (view, id) = (agent.view(), agent.new_id());
-    agent.shared().edge.downloads.start(id, Backup::of(&view, agent.now()))?;
+    let (view, id, own) = (agent.view(), agent.new_id(), agent.clone());
+    let (time, server) = (view.wall(agent.now()), view.context.node.clone());
+    let on_end = move |size| {
+        if let Purpose::Backup(interval) = purpose {
+            let record = BackupRecord { time, server, path: None, size, interval };
+            own.observer().on_backup_known(own.view().wall(own.now()), record);
+        }
+    };
+    agent.shared().edge.downloads.start(id, Backup::of(&view, agent.now()), on_end)?;
     tokio::spawn(give_way(agent.clone(), id, view.snapshot.index()));
-    Ok((fresh.response.meta.map(|it| ReadMeta { index: view.snapshot.index(), ..it }), id))
+    let meta = fresh.response.meta.map(|it| ReadMeta { index: view.snapshot.index(), ..it });
+    Ok((meta, Bytes::new(), Some(Piece { download: id, number: 0 })))
 }
 
 /// Ends a download if the server needs the memory of its state.

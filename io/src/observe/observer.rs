@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_api::agent::{Resources, Telemetry};
-use tribune_api::diagnosis::{Diagnosis, Incident, Journal, OutageTracker};
-use tribune_base::time::Instant;
+use tribune_api::diagnosis::{BackupRecord, Diagnosis, Incident, Journal, OutageTracker};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::subscription::MISSED_MAX;
 use tribune_core::{Event, PoolKind};
 use tribune_gossip::Change;
@@ -52,7 +52,23 @@ impl Observer {
 
     /// Replaces the diagnosis that metrics and the web interface show.
     pub fn publish(&self, diagnosis: Diagnosis) {
-        self.lock().diagnosis = Arc::new(diagnosis);
+        let mut observed = self.lock();
+        let backup = observed.journal.newest_backup();
+        observed.diagnosis = Arc::new(Diagnosis { backup, ..diagnosis });
+    }
+
+    /// This server has completed a backup, or has found one in its directory.
+    #[doc(hidden)]
+    pub fn on_backup_known(&self, now: WallTime, record: BackupRecord) {
+        let observed = &mut *self.lock();
+        observed.journal.on_backup_known(now, record);
+        Arc::make_mut(&mut observed.diagnosis).backup = observed.journal.newest_backup();
+    }
+
+    /// This server takes backups at this interval while it leads.
+    #[doc(hidden)]
+    pub fn set_backup_interval(&self, interval: Duration) {
+        self.lock().journal.set_backup_interval(interval);
     }
 
     /// A scheduled backup has ended, with this error if it failed.

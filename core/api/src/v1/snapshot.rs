@@ -14,7 +14,9 @@
 mod upload;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tribune_base::duration;
 use tribune_base::id::{Index, Uuid};
+use tribune_base::time::Duration;
 use tribune_state::restore::{Command, Part};
 
 pub use self::upload::{Upload, UploadAction};
@@ -43,6 +45,19 @@ pub enum Download {
     Begin(Box<Read>),
     /// Return a piece of a backup that this server has begun.
     Piece(Piece),
+    /// Like `Begin`, for a client that has said what the download is for.
+    #[doc(hidden)]
+    BeginFor(Box<Read>, Purpose),
+}
+
+/// What a download is for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[doc(hidden)]
+pub enum Purpose {
+    /// The client keeps it, and takes the next one after this interval.
+    Backup(Option<Duration>),
+    /// The client only reads it, so it is no backup.
+    Comparison,
 }
 
 /// A piece of a backup's archive.
@@ -92,7 +107,13 @@ pub(crate) fn save(ask: &Ask<'_>) -> Result<Plan, Error> {
     // Only the freshness of the read matters, so it asks for a key that cannot exist.
     let plan = ask.read(kv::Query::One { key: Default::default(), raw: true })?;
     let Plan::Read(read) = plan else { return Ok(plan) };
-    Ok(Plan::Download(Download::Begin(Read { min_index: Index(0), ..read }.into())))
+    let read = Box::new(Read { min_index: Index(0), ..read });
+    let interval = ask.filled("interval").and_then(|it| duration::parse(it).ok());
+    Ok(Plan::Download(match interval.filter(|it| !it.is_zero()) {
+        _ if ask.has("transient") => Download::BeginFor(read, Purpose::Comparison),
+        Some(interval) => Download::BeginFor(read, Purpose::Backup(Some(interval))),
+        None => Download::Begin(read),
+    }))
 }
 
 fn restore(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -30,6 +30,8 @@ pub(super) async fn run(schedule: Schedule, command: Option<BackupCommand>, agen
     let (mut save_error, mut command_error) = (None, None);
     // The file for which the command has succeeded. After a restart that is unknown, so the command runs again.
     let mut delivered = None;
+    agent.observer().set_backup_interval(schedule.interval);
+    report_newest(&schedule, &agent).await;
     loop {
         // On a slow network, each lease has ended before the leader gets it.
         if agent.view().freshness.lease_until.is_none_or(|it| it + LEADER_POLL <= agent.now()) {
@@ -37,6 +39,7 @@ pub(super) async fn run(schedule: Schedule, command: Option<BackupCommand>, agen
             continue;
         }
         let Round { saved, newest, remaining } = attempt(&schedule, &agent).await;
+        report_newest(&schedule, &agent).await;
         let retry = schedule.interval.min(Schedule::RETRY_MAX);
         let mut next =
             Instant::now() + if matches!(saved, Some(Err(_))) { retry } else { remaining };
@@ -53,6 +56,17 @@ pub(super) async fn run(schedule: Schedule, command: Option<BackupCommand>, agen
         }
         agent.observer().on_backup(save_error.as_ref().or(command_error.as_ref()).cloned());
         sleep_until(next).await;
+    }
+}
+
+/// Tells the diagnosis about the newest file in the directory.
+async fn report_newest(schedule: &Schedule, agent: &AgentHandle) {
+    let (schedule, node) = (schedule.clone(), agent.view().context.node.clone());
+    let (done, found) = oneshot::channel();
+    if in_background(move || _ = done.send(schedule.newest_record(clock::wall(), &node))).is_ok()
+        && let Ok(Some(record)) = found.await
+    {
+        agent.observer().on_backup_known(clock::wall(), record);
     }
 }
 

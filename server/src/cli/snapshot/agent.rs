@@ -64,8 +64,9 @@ impl Agent {
             sleep(remaining);
         }
         let warn = |text| terminal.note(format!("Warning: {text}."));
+        let query = [("interval", &*duration::format(self.interval))];
         let (path, meta) =
-            schedule.save_and_warn(clock::wall(), |file| download(client, file), warn)?;
+            schedule.save_and_warn(clock::wall(), |file| download(client, &query, file), warn)?;
         terminal.line(format!("Saved and verified {} to index {}", path.display(), meta.index));
         Ok(())
     }

@@ -66,7 +66,7 @@ pub(super) fn save(
     path: &Path,
     terminal: &mut Terminal<'_>,
 ) -> Result<(), Failure> {
-    let save = || file::save(path, |file| download(client, file));
+    let save = || file::save(path, |file| download(client, &[], file));
     // After the loss of its server, the agent asks another one.
     let meta = save().or_else(|it| if it.kind() == BROKEN_OFF { save() } else { Err(it) });
     let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;
@@ -75,10 +75,10 @@ pub(super) fn save(
 }
 
 /// Writes a backup to `out`.
-fn download(client: &Client, mut out: impl Write) -> io::Result<()> {
+fn download(client: &Client, query: &[(&str, &str)], mut out: impl Write) -> io::Result<()> {
     let mut failure = None;
     let write = |bytes: &[u8]| out.write_all(bytes).map_err(|it| failure.insert(it).kind().into());
-    let is_whole = block_on(&client.runtime, client.api.download(PATH, &[], write))
+    let is_whole = block_on(&client.runtime, client.api.download(PATH, query, write))
         .map_err(io::Error::other)?;
     let broken_off =
         || io::Error::new(BROKEN_OFF, "the download broke off; its server may have failed");

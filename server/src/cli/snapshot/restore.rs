@@ -41,7 +41,7 @@ impl Restore {
         let (file, client) = (open(&self.args)?, connect(&self.target, terminal)?);
         if self.dry_run {
             let ((_, backup), mut current) = (load(file)?, Vec::new());
-            download(&client, &mut current)
+            download(&client, &[("transient", "")], &mut current)
                 .map_err(|it| format!("Error reading the current state: {it}"))?;
             show(&preview(&load(&*current)?.1, &backup, &parts), terminal);
             return Ok(());

@@ -16,7 +16,7 @@ use crate::ask::Ask;
 use crate::endpoint;
 use crate::memory::Purpose;
 use crate::plan::Plan;
-use crate::v1::diagnosis::Finding;
+use crate::v1::diagnosis::{BackupRecord, Finding};
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 use format::{Family, Labels, Value};
@@ -104,6 +104,16 @@ const METRICS: &[Metric] = &[
         "autopilot.healthy",
         "1 if all servers are healthy. Only on the leader.",
         Gauge(|it| Some(f64::from(it.server()?.autopilot?.0))),
+    ),
+    Metric(
+        "backup.age",
+        "Seconds since the newest backup that this server knows of.",
+        Gauge(|it| Some(it.backup()?.age(it.process.time).as_secs() as f64)),
+    ),
+    Metric(
+        "backup.interval",
+        "Seconds between two backups, if they follow a schedule.",
+        Gauge(|it| Some(it.backup()?.interval?.as_secs() as f64)),
     ),
     Metric(
         "catalog.deregister",
@@ -450,6 +460,10 @@ impl Numbers<'_> {
 
     fn server(&self) -> Option<&ServerStats> {
         self.agent.server.as_ref()
+    }
+
+    fn backup(&self) -> Option<&BackupRecord> {
+        self.server().and(self.process.diagnosis.backup.as_ref())
     }
 
     fn certificate(&self) -> Option<&Certificate> {

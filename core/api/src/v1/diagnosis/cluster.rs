@@ -72,7 +72,7 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     findings.dedup_by(|a, b| a.is_same(b));
     findings.sort();
     let servers = all.reports().map(|it| (it.node.clone(), it.flush)).collect();
-    Diagnosis { node: own.node.clone(), findings, servers }
+    Diagnosis { node: own.node.clone(), findings, servers, backup: None }
 }
 
 /// A server that has taken the address of a stopped one answers for both, and must count only once.
@@ -89,8 +89,13 @@ fn without_repeated_reports(own: &Report, contacts: &[Contact]) -> Vec<Contact> 
 }
 
 impl Journal {
-    /// Keeps the closed ports for the next reports of `node`, because a server cannot test its own ports.
+    /// Keeps the newest backup and the closed ports for the next reports of `node`. A server cannot test its own ports.
     pub fn on_contacts(&mut self, node: &str, contacts: &[Contact]) {
+        for Contact { report, between: (_, now), .. } in contacts {
+            if let Some(record) = report.as_ref().and_then(|it| it.backup.clone()) {
+                self.on_backup_known(*now, record);
+            }
+        }
         let finding = |it: &Contact| {
             let (name, address) = (&it.server.name, it.closed?);
             let problem = format!("{name} runs, but {node} cannot connect to it at {address}.");

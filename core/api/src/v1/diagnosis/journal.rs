@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use tribune_base::time::{Duration, Instant};
 
-use super::Finding;
+use super::{BackupRecord, Finding};
 use crate::v1::agent::{Counter, Measures};
 
 /// The recent past of an agent.
@@ -19,6 +19,9 @@ pub struct Journal {
     pub(super) closed_ports: Vec<Finding>,
     /// Why the last scheduled backup has failed.
     pub(super) backup_error: Option<String>,
+    pub(super) newest_backup: Option<BackupRecord>,
+    /// That of this server's schedule.
+    pub(super) backup_interval: Option<Duration>,
     /// When and why the issuer of each auth method has failed, unless a login has worked since. Names are in lower case.
     pub(super) issuer_errors: BTreeMap<String, (Instant, String)>,
     /// Why the other agents refuse this one.

@@ -129,6 +129,7 @@ impl Server {
         LeaderView {
             remaining: remaining.collect(),
             clock: expiry.map(|it| it.time(now)),
+            time: cx.wall(),
             health: self.health(cx),
             diagnosis: Arc::default(),
             log: RaftLog {

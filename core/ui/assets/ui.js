@@ -198,6 +198,10 @@ function includeAll() {
 }
 includeAll();
 
+// The tree of keys shows the open one.
+const opened = $(".tree [aria-current]");
+if (opened) $(".tree ul").scrollTop = opened.offsetTop - $(".tree ul").clientHeight / 2;
+
 // Filters follow the input.
 
 let typed;

@@ -16,6 +16,28 @@ pub struct Problem<'a> {
     pub output: &'a str,
 }
 
+impl Problem<'_> {
+    fn text(&self) -> Markup {
+        html! {
+            (first_names(&self.places))
+            @if self.health == Health::Maintenance {
+                " in maintenance"
+                @if !self.output.is_empty() { ": " (shortened(self.output, 1)) }
+            } @else if self.health == Health::Starting {
+                " starting: " (shortened(self.output, 1)) " has no result yet"
+            } @else {
+                " " code { (shortened(self.output, 1)) }
+            }
+        }
+    }
+
+    /// The note above a list of which `count` services have this problem.
+    pub(crate) fn note(&self, count: usize) -> Markup {
+        let text = html! { b { "For " (count) " services on this page: " } (self.text()) };
+        note(self.health.min(Health::Warning).class(), "note", &text)
+    }
+}
+
 /// A button that copies `text`. `what` names it for screen readers.
 pub(crate) fn copy(text: &str, what: &str) -> Markup {
     html! {
@@ -49,17 +71,7 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
     html! {
         @for problem in problems.iter().take(PROBLEMS_MAX) {
             tr.why.w[problem.health == Health::Warning] {
-                td colspan=(columns) {
-                    (first_names(&problem.places))
-                    @if problem.health == Health::Maintenance {
-                        " in maintenance"
-                        @if !problem.output.is_empty() { ": " (shortened(problem.output, 1)) }
-                    } @else if problem.health == Health::Starting {
-                        " starting: " (shortened(problem.output, 1)) " has no result yet"
-                    } @else {
-                        " " code { (shortened(problem.output, 1)) }
-                    }
-                }
+                td colspan=(columns) { (problem.text()) }
             }
         }
         @if PROBLEMS_MAX < problems.len() {
@@ -170,7 +182,7 @@ pub(crate) fn milliseconds(duration: Duration) -> String {
 const OUTPUT_LEN_MAX: usize = 1 << 10;
 
 /// The maximum number of different problems in a list.
-const PROBLEMS_MAX: usize = 2;
+pub(crate) const PROBLEMS_MAX: usize = 2;
 
 /// The maximum number of nodes that a problem names.
 const NAMES_MAX: usize = 3;

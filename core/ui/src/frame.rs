@@ -27,7 +27,7 @@ pub struct Frame<'a> {
     pub datacenters: Vec<Datacenter<'a>>,
     /// The name of the server that renders the page. Empty: the user may not see it.
     pub server: &'a str,
-    /// The number of services with a critical instance.
+    /// The number of services that are down.
     pub critical_services: usize,
     /// The number of nodes of which an own check is critical.
     pub critical_nodes: usize,
@@ -103,10 +103,11 @@ pub enum Section {
     Access,
     Datacenters,
     Flags,
+    Status,
 }
 
 impl Section {
-    /// All sections, in the order of the navigation.
+    /// The sections with objects, in the order of the navigation. [`Status`](Self::Status) precedes them.
     pub const ALL: [Self; 8] = [
         Self::Services,
         Self::Nodes,
@@ -121,6 +122,7 @@ impl Section {
     /// The path below the datacenter.
     pub const fn path(self) -> &'static str {
         match self {
+            Self::Status => "status",
             Self::Services => "services",
             Self::Nodes => "nodes",
             Self::Keys => "kv/",
@@ -135,6 +137,7 @@ impl Section {
     /// The name in the navigation.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Status => "Status",
             Self::Services => "Services",
             Self::Nodes => "Nodes",
             Self::Keys => "Keys",
@@ -149,6 +152,7 @@ impl Section {
     /// The name of one object in the section.
     pub(crate) const fn object(self) -> &'static str {
         match self {
+            Self::Status => "problem",
             Self::Services => "service",
             Self::Nodes => "node",
             Self::Keys => "key",
@@ -163,6 +167,7 @@ impl Section {
     /// The name of the icon in the stylesheet.
     pub(crate) const fn icon(self) -> &'static str {
         match self {
+            Self::Status => "status",
             Self::Services => "services",
             Self::Nodes => "nodes",
             Self::Keys => "keys",
@@ -195,7 +200,7 @@ impl Frame<'_> {
 
     fn navigation(&self) -> Markup {
         html! {
-            a.brand href=(self.links.section(Section::Services)) aria-label="Tribune" {
+            a.brand href=(self.links.section(Section::Status)) aria-label="Tribune" {
                 i.icon.i-mark {} span { "Tribune" }
             }
             (self.datacenter_menu())
@@ -211,8 +216,9 @@ impl Frame<'_> {
                                 aria-current=[(section == self.section).then_some("page")] {
                                 i class={ "icon i-" (section.icon()) } {} (section.name())
                                 @if let Some(count) = self.critical(section) {
-                                    @let label = format!("{count} with a critical check");
-                                    span.count.crit aria-label=(label) title=(label) { (count) }
+                                    @let is_down = section == Section::Services;
+                                    @let label = format!("{count} {}", if is_down { "down" } else { "with a critical check" });
+                                    span.count.crit[is_down].warn[!is_down] aria-label=(label) title=(label) { (count) }
                                 }
                             }
                         }
@@ -235,7 +241,8 @@ impl Frame<'_> {
         let count = match section {
             Section::Services => self.critical_services,
             Section::Nodes => self.critical_nodes,
-            Section::Keys
+            Section::Status
+            | Section::Keys
             | Section::Flags
             | Section::Locks
             | Section::Cluster

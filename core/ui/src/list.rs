@@ -217,6 +217,22 @@ impl Counts {
         found.unwrap_or(Health::Passing)
     }
 
+    /// The health of a service with these instances. It is critical only if clients can use none of them.
+    #[doc(hidden)]
+    pub fn of_service(self) -> Health {
+        let is_usable = self.of(Health::Passing) + self.of(Health::Warning) != 0;
+        if is_usable { self.worst().min(Health::Warning) } else { self.worst() }
+    }
+
+    /// What stands beside the name of that service.
+    pub(crate) fn service_label(self) -> Markup {
+        match self.of_service() {
+            Health::Critical => html! { " " span.tag.crit-ink { "down" } },
+            Health::Warning => html! { " " span.tag.warn-ink { "degraded" } },
+            Health::Passing | Health::Starting | Health::Maintenance => html! {},
+        }
+    }
+
     /// The counts in words: `5 passing, 1 critical`.
     fn words(self) -> String {
         let counts = Health::ALL.into_iter().rev().map(|it| (self.of(it), it.word()));

@@ -10,7 +10,7 @@ use crate::frame::{Frame, Section};
 impl Frame<'_> {
     /// The sections in which the user may read something.
     pub fn sections(&self) -> impl Iterator<Item = Section> {
-        Section::ALL.into_iter().filter(|section| {
+        [Section::Status].into_iter().chain(Section::ALL).filter(|section| {
             section.resources().iter().all(|it| Access::Read <= self.permissions.most(*it, b""))
         })
     }
@@ -79,7 +79,7 @@ impl Section {
             Self::Locks => &[Resource::Session],
             Self::Cluster => &[Resource::Operator],
             Self::Access => &[Resource::Acl],
-            Self::Datacenters => &[],
+            Self::Status | Self::Datacenters => &[],
         }
     }
 }

@@ -69,8 +69,11 @@ const GROUPS: [(&str, &str); 7] = [
     ("Run an agent", "agent validate ready reload info monitor"),
     ("Services", "services catalog containers maint config intention xds sync"),
     ("Keys and configuration", "kv flags env template delivery watch"),
-    ("Locks and events", "lock elect event exec"),
-    ("The cluster", "members operator top snapshot join leave force-leave rtt import debug bench"),
+    ("Locks and events", "lock elect locks sessions event exec"),
+    (
+        "The cluster",
+        "status members operator top snapshot join leave force-leave rtt import debug bench",
+    ),
     ("Security", "acl login logout join-token evict cluster-key keygen keyring tls"),
     ("Other", "completion manual chart version"),
 ];

@@ -45,9 +45,11 @@ mod reference;
 mod reload;
 mod rtt;
 mod service;
+mod sessions;
 mod shell;
 mod shim;
 mod snapshot;
+mod status;
 mod sync;
 mod tls;
 mod top;
@@ -126,6 +128,7 @@ enum Command {
     Kv(kv::Kv),
     Leave(leave::Leave),
     Lock(lock::Lock),
+    Locks(sessions::Locks),
     Login(acl::login::Login),
     Logout(acl::login::Logout),
     Maint(maint::Maint),
@@ -141,9 +144,11 @@ enum Command {
     /// List and show services, and register them with the local agent
     #[command(subcommand)]
     Services(service::Services),
+    Sessions(sessions::Sessions),
     /// Save, restore and inspect backups of the servers' state
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    Status(status::Status),
     /// Copy the Services of Kubernetes to the catalog
     #[command(subcommand)]
     Sync(sync::Sync),
@@ -303,6 +308,7 @@ impl Command {
             Self::Kv(command) => command.run(terminal),
             Self::Leave(command) => command.run(terminal),
             Self::Lock(command) => command.run(terminal),
+            Self::Locks(command) => command.run(terminal),
             Self::Login(command) => command.run(terminal),
             Self::Logout(command) => command.run(terminal),
             Self::Maint(command) => command.run(terminal),
@@ -314,7 +320,9 @@ impl Command {
             Self::Reload(command) => command.run(terminal),
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
+            Self::Sessions(command) => command.run(terminal),
             Self::Snapshot(command) => command.run(terminal),
+            Self::Status(command) => return command.run(terminal),
             Self::Xds(command) => command.run(terminal),
             Self::Sync(command) => command.run(terminal),
             Self::Template(command) => return command.run(terminal),
@@ -368,6 +376,14 @@ fn leaves(command: &clap::Command) -> Vec<(Vec<String>, &clap::Command)> {
 /// A number with its noun: `1 key`, `2 keys`.
 fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// How long ago a time of the API was: `4 min`.
+fn age(time: &str) -> Option<String> {
+    let time = tribune_api::history::parse_time(time)?;
+    Some(tribune_api::traffic::period_text(
+        tribune_io::clock::wall().0.saturating_sub(time.0) / 1_000,
+    ))
 }
 
 /// Parses `name=value`.

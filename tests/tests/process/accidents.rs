@@ -4,7 +4,7 @@ mod clusters;
 mod copies;
 mod diagnosis;
 mod divergence;
-mod failover;
+pub(crate) mod failover;
 mod generations;
 pub(crate) mod keys;
 mod recoveries;

@@ -22,6 +22,7 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
         agent.put(&format!("/v1/kv/flags/{name}"), value);
     }
     let pages = [
+        ("status", "app/limits.json"),
         ("services", "refused"),
         ("services/web", "refused"),
         ("services/wet", "No service"),

@@ -141,7 +141,7 @@ fn the_commands_of_a_secure_datacenter_need_only_the_token_and_no_leader() {
     browser.open("sign-in");
     browser.wait_until("document.activeElement.matches('#token')");
     browser.press(&format!("{}{ENTER}", agent.token.as_ref().unwrap()));
-    browser.wait_for("h1", "Services");
+    browser.wait_for("h1", "Status");
     let pages = [
         ("services", "consul"),
         ("nodes", "c1"),

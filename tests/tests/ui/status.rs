@@ -57,7 +57,7 @@ fn a_halted_rollout_is_on_each_page_until_it_is_resumed_or_corrected() {
     browser.open("sign-in");
     browser.wait_until("document.activeElement.matches('#token')");
     browser.press(&format!("{}{ENTER}", agent.token.as_ref().unwrap()));
-    browser.wait_for("h1", "Services");
+    browser.wait_for("h1", "Status");
 
     set("2");
     wait_for_state("failed");

@@ -7,8 +7,9 @@
 //!
 //! An agent finds the problems of its own machine itself (`own.rs`). Problems between agents follow from the
 //! reports of all servers (`cluster.rs`). No step needs a leader. Servers also watch the services (`services.rs`).
-//! `docs/troubleshooting.md` lists all kinds.
+//! `docs/troubleshooting.md` lists all kinds. `status.rs` joins the findings with the health of the catalog.
 
+mod backup;
 mod bridge;
 mod cluster;
 mod journal;
@@ -16,6 +17,7 @@ mod lasting;
 mod login;
 mod own;
 mod services;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,8 @@ use tribune_base::time::{Duration, WallTime};
 use crate::wire::http::Response;
 use crate::wire::json::{Json, object};
 
+#[doc(hidden)]
+pub use backup::BackupRecord;
 pub use bridge::{BRIDGE_SESSION, COPY_MARK, SYNC_MARK};
 pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
@@ -48,6 +52,9 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// The servers that have answered, by name, with their [flush time](Report::flush).
     pub servers: BTreeMap<String, Option<Duration>>,
+    /// The newest backup. The process adds it when it publishes a diagnosis.
+    #[doc(hidden)]
+    pub backup: Option<BackupRecord>,
 }
 
 /// A problem.
@@ -113,6 +120,10 @@ pub struct Report {
     #[doc(hidden)]
     #[n(7)]
     pub last: Option<LogId>,
+    /// The newest backup that it has heard of. Releases up to 0.3.0 do not report it.
+    #[doc(hidden)]
+    #[n(8)]
+    pub backup: Option<BackupRecord>,
 }
 
 impl Report {
@@ -123,7 +134,7 @@ impl Report {
         let advice =
             "Use a token of the cluster with operator:read, or run the diagnosis at a server.";
         let findings = vec![Severity::Notice.finding("withheld", &self.node, problem, advice)];
-        Self { flush: None, findings, ..self }
+        Self { flush: None, findings, backup: None, ..self }
     }
 }
 

@@ -291,6 +291,8 @@ object! { Row<'_>, it =>
 /// The instances of a service in numbers.
 struct Summary<'a> {
     name: &'a str,
+    /// `down`, `degraded` or `ok`.
+    health: &'static str,
     instances: usize,
     passing: usize,
     in_dns: usize,
@@ -304,7 +306,19 @@ impl<'a> Summary<'a> {
     /// `name` is in lower case.
     fn of(name: &'a str, rows: Vec<Row<'a>>) -> Self {
         let failing = rows.iter().filter(|it| it.check.is_some());
+        let is_usable = |it: &Row<'_>| matches!(it.status, Status::Passing | Status::Warning);
+        let is_failing = |it: &Row<'_>| {
+            let checks = &it.instance.checks;
+            it.status != Status::Maintenance
+                && checks.iter().any(|it| it.status != Status::Passing && !it.is_starting())
+        };
+        let health = match (rows.iter().any(is_failing), rows.iter().any(is_usable)) {
+            (true, false) => "down",
+            (true, true) => "degraded",
+            (false, _) => "ok",
+        };
         Self {
+            health,
             check: failing
                 .min_by_key(|it| it.status != Status::Critical)
                 .and_then(|it| it.check.clone()),
@@ -319,6 +333,7 @@ impl<'a> Summary<'a> {
 
 object! { Summary<'_>, it =>
     "Name": it.name,
+    "Health": it.health,
     "Instances": it.instances,
     "Passing": it.passing,
     "InDNS": it.in_dns,

@@ -22,7 +22,7 @@ use crate::traffic::{Question, plan_survey};
 use crate::v1::agent::{AgentCall, at_agent};
 use crate::v1::keyring::{self, KeyringOperation};
 use crate::v1::ui::{LeaderPage, LeaderView};
-use crate::v1::{replication, session};
+use crate::v1::{replication, session, ui};
 use crate::wire::error::Error;
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 
@@ -42,6 +42,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let here = at_agent(ask, Plan::Agent(AgentCall::Diagnose { pretty: ask.pretty() }));
         Ok(ask.other_datacenter("").unwrap_or(here))
     }),
+    ui::STATUS,
     Get.at("/v1/operator/top", |ask| plan_survey(ask, Question::Top)),
     Get.at("/v1/operator/consumers/service/", |ask| {
         plan_survey(ask, Question::Service(ask.name("Missing service name")?))

@@ -5,23 +5,26 @@
 
 use std::collections::BTreeSet;
 
-use tribune_acl::Resource;
+use bytes::Bytes;
+use tribune_acl::{Needs, Resource};
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId, Uuid};
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
 use tribune_state::session::{self, Command};
-use tribune_state::{Session, Topic, catalog};
+use tribune_state::{Reader, Session, Topic, catalog, kv};
 
 use crate::ask::Ask;
 use crate::endpoint::{Endpoint, Kind, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
-use crate::plan::{Consistency, Plan, WriteAnswer};
+use crate::plan::{Consistency, Context, Plan, WriteAnswer};
+use crate::sort;
+use crate::v1::kv::needs_list;
 use crate::v1::operator::{self, OperatorCall};
 use crate::wire::body::{self, Field};
 use crate::wire::error::Error;
 use crate::wire::http::Method::{Get, Put};
 use crate::wire::http::{ReadMeta, Response};
-use crate::wire::json::{Json, object};
+use crate::wire::json::{Json, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Put.at("/v1/session/create", create),
@@ -31,6 +34,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/session/info/", info),
     Get.at("/v1/session/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
     Get.at("/v1/session/list", |ask| ask.read(Query::All)),
+    Get.at("/v1/session/locks", |ask| ask.read(Query::Locks(ask.bytes("prefix")))),
 ];
 
 /// A query to the sessions.
@@ -42,6 +46,9 @@ pub enum Query {
     Node(String),
     /// The session with this id, if it exists.
     One(SessionId),
+    /// The locked keys with this prefix.
+    #[doc(hidden)]
+    Locks(Bytes),
 }
 
 impl Evaluate for Query {
@@ -50,6 +57,13 @@ impl Evaluate for Query {
             Self::All => session::Topic::All.into(),
             Self::Node(name) => session::Topic::node(name).into(),
             Self::One(id) => session::Topic::One(*id).into(),
+            Self::Locks(prefix) => kv::Topic::Prefix(prefix.clone()).into(),
+        }
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        if let Self::Locks(prefix) = self {
+            needs_list(prefix, context, needs);
         }
     }
 
@@ -58,6 +72,7 @@ impl Evaluate for Query {
             Self::All => cx.snapshot.sessions().1.collect(),
             Self::Node(name) => cx.snapshot.node_sessions(name).1,
             Self::One(id) => cx.snapshot.session(*id).1.into_iter().collect(),
+            Self::Locks(prefix) => return Ok(cx.json(&locks(prefix, cx.snapshot)).into()),
         };
         let rows: Vec<_> =
             rows.into_iter().map(|session| Row { session, remaining: None }).collect();
@@ -80,6 +95,16 @@ struct Row<'a> {
     remaining: Option<Duration>,
 }
 
+/// A locked key.
+struct HeldLock<'a> {
+    key: &'a [u8],
+    id: SessionId,
+    /// `None`: the caller may not see it.
+    session: Option<&'a Session>,
+    acquired: Index,
+    since: Option<WallTime>,
+}
+
 /// The id of a check, as the original shows it.
 struct ServiceCheck<'a>(&'a str);
 
@@ -96,6 +121,26 @@ object! { Row<'_>, it =>
     "ServiceChecks": service_checks(it.session),
     "CreateIndex": it.session.create,
     "ModifyIndex": it.session.create,
+}
+
+object! { HeldLock<'_>, it =>
+    "Key": Text(it.key),
+    "Session": it.id,
+    "Name": it.session.map(|it| &it.name),
+    "Node": it.session.map(|it| &it.node),
+    "FencingToken": it.acquired,
+    "Since": it.since.map(|it| it.to_string()),
+}
+
+fn locks<'a>(prefix: &[u8], rows: Reader<'a>) -> Vec<HeldLock<'a>> {
+    let mut locks = Vec::new();
+    for (id, entry) in rows.locked_keys().filter(|it| it.1.key().starts_with(prefix)) {
+        let acquired = entry.lock().map(|it| it.acquired).unwrap_or_default();
+        let (session, since) = (rows.session(id).1, rows.time_of(acquired));
+        locks.push(HeldLock { key: entry.key(), id, session, acquired, since });
+    }
+    sort::by_key(&mut locks, |it| it.key);
+    locks
 }
 
 object! { ServiceCheck<'_>, it => "ID": it.0, "Namespace": "" }

@@ -137,6 +137,7 @@ impl Server {
         let view = LeaderView {
             remaining: remaining.collect(),
             clock: Some(Default::default()),
+            time: Default::default(),
             health: health(),
             diagnosis: Default::default(),
             log: Default::default(),

@@ -38,7 +38,7 @@ type StatusRow = (Arc<Node>, Arc<Service>, Status);
 /// How much of the catalog has failed. Neither maintenance nor a check without a result is a failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Critical {
-    /// The number of services with a critical instance.
+    /// The number of services with a critical instance and no usable one.
     pub services: usize,
     /// The number of nodes of which an own check is critical.
     pub nodes: usize,
@@ -104,7 +104,10 @@ impl<'a> Reader<'a> {
         });
         let names =
             failed.map(|it| &*it.service.name).filter(|it| self.sees(Resource::Service, it));
-        Critical { services: names.map(fold).collect::<BTreeSet<_>>().len(), nodes: nodes.len() }
+        let is_usable = |it: (_, Status)| matches!(it.1, Status::Passing | Status::Warning);
+        let mut names: BTreeSet<_> = names.map(fold).collect();
+        names.retain(|it| !self.statuses(it).any(is_usable));
+        Critical { services: names.len(), nodes: nodes.len() }
     }
 }
 

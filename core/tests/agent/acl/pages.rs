@@ -79,7 +79,7 @@ fn crawl(world: &mut World, token: &str) -> BTreeMap<String, String> {
             continue;
         }
         let response = world.get("c9", token, &format!("/ui/dc1/{url}"));
-        assert!([200, 403, 404].contains(&response.status), "{url}: {}", text(&response));
+        assert!([200, 303, 403, 404].contains(&response.status), "{url}: {}", text(&response));
         for rest in text(&response).split(" href=\"").skip(1) {
             let link = rest.split(['"', '#']).next().unwrap().replace("&amp;", "&");
             if link.starts_with('?') {
@@ -126,7 +126,7 @@ fn no_page_contains_a_hidden_name_or_a_forbidden_action() {
             "n3",
             "c9",
             "all 10 keys",
-            "2 with a critical",
+            "2 down",
             "dc1/cluster\"><i",
             "dc1/acls",
         ] {

@@ -174,7 +174,7 @@ impl Cluster<'_> {
         html! {
             (live_every(2))
             @if self.frame.may_write(Resource::Acl, "") {
-                a.button href=(self.frame.links.snapshot()) download={ (name) ".snap" } { "Download snapshot" }
+                a.button href=(self.frame.links.snapshot()) download={ (name) ".snap" } { "Download backup" }
             }
             (menu(&self.frame.buttons(&actions, "")))
         }
@@ -189,8 +189,7 @@ impl Cluster<'_> {
     fn summary(&self) -> Markup {
         let class = match (self.is_healthy, self.tolerance) {
             (true, 1..) => "pass",
-            (true, 0) => "warn",
-            (false, _) => "crit",
+            (true, 0) | (false, _) => "warn",
         };
         let more = self.tolerance + 1;
         let text = html! {
@@ -268,7 +267,7 @@ impl Cluster<'_> {
         html! {
             dl.list {
                 dt { "Committed" } dd { (commit) " " span.soft { "in term " (term.0) } }
-                dt { "Last snapshot" } dd { @if snapshot == Index(0) { "none" } @else { (snapshot) } }
+                dt { "Compacted up to" } dd { @if snapshot == Index(0) { "not yet" } @else { (snapshot) } }
                 dt { "Oldest entry" } dd { (first) }
             }
         }

@@ -334,9 +334,18 @@ impl FlagRow<'_> {
                 button name="do" value="percentage" aria-label={ "Set the percentage of " (self.name) } { "Set" }
             }
             @for (word, label) in [("switch", switch)].into_iter().chain(kill_switch.map(|it| ("kill-switch", it))) {
-                button.switch name="do" value=(word) formnovalidate aria-label={ (label) " " (self.name) } { (label) }
+                button.switch name="do" value=(word) formnovalidate title=[effect(label)] aria-label={ (label) " " (self.name) } { (label) }
             }
         }
+    }
+}
+
+/// What the two buttons do that users confuse.
+fn effect(label: &str) -> Option<&'static str> {
+    match label {
+        "Turn off" => Some("Every caller gets false"),
+        "Disable" => Some("Each program uses the default in its code"),
+        _ => None,
     }
 }
 

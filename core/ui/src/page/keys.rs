@@ -132,8 +132,9 @@ impl Keys<'_> {
             (heading(&self.breadcrumbs(), &html! { (title) }, &end))
             @if let Some(done) = self.frame.done { (done.note(&undo)) }
             div.kv.leaf[!is_list] {
-                (self.tree())
+                // The stylesheet puts the tree first. The Tab key reaches it last.
                 div { (pane) }
+                (self.tree())
             }
             (self.frame.terminal(&self.commands()))
         }

@@ -22,6 +22,7 @@ mod rollback;
 mod search;
 mod service;
 mod services;
+mod status;
 mod value;
 mod versions;
 
@@ -45,8 +46,12 @@ pub use nodes::{Agent, NodeRow, Nodes, NodesWithHealth, Role};
 pub use question::{Field, Question};
 pub use rollback::{KeyChange, RollbackPage};
 pub use search::{Hit, Search};
+#[doc(hidden)]
+pub use service::{FilteredService, Placement};
 pub use service::{Instance, Service};
 pub use services::{ServiceRow, Services};
+#[doc(hidden)]
+pub use status::{ChangedKey, Status, StatusLine};
 pub use value::{Value, as_text};
 pub use versions::{Comparison, Restore, Version, Versions};
 

@@ -13,7 +13,7 @@ use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
 use crate::link::segment;
-use crate::list::{Counts, List};
+use crate::list::{Counts, List, invalid_filter};
 use crate::shell::{ShellCommand, dig};
 
 /// One service.
@@ -51,6 +51,33 @@ pub struct Service<'a> {
     pub weights: Option<(i64, i64)>,
 }
 
+/// A [`Service`] whose instances are those that match the filter of its list.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)] // As in the list of services.
+pub struct FilteredService<'a> {
+    pub service: Service<'a>,
+    pub matching: Counts,
+    pub invalid_filter: Option<String>,
+    /// One for each instance on the page.
+    pub placements: Vec<Placement>,
+}
+
+/// Which share of the traffic an instance gets.
+#[derive(Clone, Debug, Default)]
+pub struct Placement {
+    /// Empty: it has none.
+    pub zone: String,
+    /// `None`: all instances have the same.
+    pub weight: Option<i64>,
+}
+
+/// The columns that only some services have.
+#[derive(Clone, Copy)]
+struct Columns {
+    has_zones: bool,
+    has_weights: bool,
+}
+
 /// An instance of the service.
 #[derive(Clone, Debug)]
 pub struct Instance<'a> {
@@ -86,13 +113,47 @@ impl Page for Service<'_> {
     }
 
     fn content(&self) -> Markup {
+        self.content_with(self.counts, None, &[])
+    }
+}
+
+impl Page for FilteredService<'_> {
+    fn frame(&self) -> &Frame<'_> {
+        self.service.frame()
+    }
+
+    fn title(&self) -> &str {
+        self.service.title()
+    }
+
+    fn content(&self) -> Markup {
+        self.service.content_with(self.matching, self.invalid_filter.as_deref(), &self.placements)
+    }
+}
+
+impl Service<'_> {
+    fn content_with(
+        &self,
+        matching: Counts,
+        why_invalid: Option<&str>,
+        placements: &[Placement],
+    ) -> Markup {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
-        let title = html! { (self.counts.worst().symbol()) (self.name) };
+        let title =
+            html! { (self.counts.of_service().symbol()) (self.name) (self.counts.service_label()) };
+        let columns = Columns {
+            has_zones: placements.iter().any(|it| !it.zone.is_empty()),
+            has_weights: placements.iter().any(|it| it.weight.is_some()),
+        };
         html! {
             (heading(&breadcrumbs, &title, &self.actions()))
             (self.frame.result())
             (self.facts())
+            @if FILTER_MIN <= self.counts.total() || self.list.is_filtered() {
+                (self.list.controls(matching, "instances", "Id, node, address, zone, tag or expression"))
+            }
+            @if let Some(why) = why_invalid { (invalid_filter(why)) }
             table {
                 thead {
                     tr {
@@ -101,23 +162,25 @@ impl Page for Service<'_> {
                         th { "Node" }
                         th.w2 { "Address" }
                         th.w2 { "Checks" }
+                        @if columns.has_zones { th.w3 { "Zone" } }
+                        @if columns.has_weights { th.w3 { "Weight" } }
                         @if self.has_versions() { th.w3 { "Version" } }
                         th.w2.script width="20%" { "Last 24 hours" }
                         th.r { "Changed" }
                     }
                 }
-                @for instance in &self.instances { (self.row(instance)) }
+                @for (n, instance) in self.instances.iter().enumerate() {
+                    (self.row(instance, columns, placements.get(n).unwrap_or(&Placement::default())))
+                }
             }
             (self.frame.selection(&ACTIONS, &[self.name]))
-            (self.list.pager(self.counts.total(), "instance"))
+            (self.list.pager(self.list.total(matching), "instance"))
             (consumers::in_page(&self.frame))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (self.frame.terminal(&self.commands()))
         }
     }
-}
 
-impl Service<'_> {
     fn actions(&self) -> Markup {
         let for_all = |it: Action| it.link(&format!("{}: all", it.label()), &[("all", "1")]);
         html! {
@@ -191,12 +254,15 @@ impl Service<'_> {
         }
     }
 
-    fn row(&self, instance: &Instance<'_>) -> Markup {
+    fn row(&self, instance: &Instance<'_>, optional: Columns, placement: &Placement) -> Markup {
         let links = &self.frame.links;
         let node = links.node(instance.node);
         let name = format!("{} on {}", instance.id, instance.node);
         let shown = instance.failing.len().min(FAILING_MAX);
-        let columns = if self.has_versions() { 7 } else { 6 };
+        let columns = 6 + [self.has_versions(), optional.has_zones, optional.has_weights]
+            .map(usize::from)
+            .iter()
+            .sum::<usize>();
         // The newest version, if it differs from that of most instances.
         let is_rare = self.versions.first().is_some_and(|it| Some(it.0) != instance.version);
         html! {
@@ -215,6 +281,8 @@ impl Service<'_> {
                         @if instance.failing.is_empty() { (instance.checks) " pass" }
                         @else { (instance.failing.len()) " of " (instance.checks) " not passing" }
                     }
+                    @if optional.has_zones { td.w3.soft { (placement.zone) } }
+                    @if let Some(weight) = placement.weight { td.w3.soft { (weight) } }
                     @if self.has_versions() {
                         td.w3.soft {
                             @if is_rare { b.warn-ink { (instance.version.unwrap_or_default()) } }
@@ -268,6 +336,9 @@ impl Service<'_> {
         }
     }
 }
+
+/// Fewer instances need no filter.
+const FILTER_MIN: usize = 10;
 
 /// The failing checks that are shown for an instance. Its own page has all.
 const FAILING_MAX: usize = 10;

@@ -1,11 +1,12 @@
-//! The list of services, which is also the overview of a datacenter.
+//! The list of services.
 
 use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use crate::Page;
-use crate::component::{Problem, live, problems, time};
+use crate::component::{PROBLEMS_MAX, Problem, live, problems, time};
 use crate::frame::Frame;
+use crate::health::Health;
 use crate::history::{Period, day};
 use crate::link::segment;
 use crate::list::{Counts, List, Order, invalid_filter};
@@ -69,8 +70,9 @@ impl Page for Services<'_> {
 
 impl Services<'_> {
     fn table(&self) -> Markup {
-        let total = self.list.total(self.counts);
+        let (total, shared) = (self.list.total(self.counts), self.shared_problems());
         html! {
+            @for (problem, count) in &shared { (problem.note(*count)) }
             (self.list.controls(self.counts, "services", "Name, tag or expression"))
             @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
             @if self.rows.is_empty() {
@@ -86,15 +88,33 @@ impl Services<'_> {
                             th.r { "Changed" }
                         }
                     }
-                    @for row in &self.rows { (self.row(row)) }
+                    @for row in &self.rows { (self.row(row, &shared)) }
                 }
                 (self.list.pager(total, "service"))
             }
         }
     }
 
-    fn row(&self, row: &ServiceRow<'_>) -> Markup {
-        let health = row.instances.worst();
+    /// The problems that many rows have in common, such as a failed node, each with the number of these rows.
+    fn shared_problems(&self) -> Vec<(&Problem<'_>, usize)> {
+        let mut counts = Vec::<(&Problem<'_>, usize)>::new();
+        for problem in self.rows.iter().flat_map(|it| it.problems.iter().take(PROBLEMS_MAX)) {
+            match counts.iter_mut().find(|it| it.0 == problem) {
+                Some((_, count)) => *count += 1,
+                None => counts.push((problem, 1)),
+            }
+        }
+        counts.retain(|it| SHARED_MIN <= it.1);
+        counts
+    }
+
+    fn row(&self, row: &ServiceRow<'_>, shared: &[(&Problem<'_>, usize)]) -> Markup {
+        let health = row.instances.of_service();
+        let mut own = row.problems.clone();
+        if health != Health::Critical {
+            own.retain(|problem| shared.iter().all(|it| it.0 != problem));
+            own.iter_mut().for_each(|it| it.health = it.health.min(Health::Warning));
+        }
         html! {
             tbody id={ "s-" (segment(row.name)) } data-state=(health.class()) {
                 tr {
@@ -102,6 +122,7 @@ impl Services<'_> {
                         a.name href=(self.frame.links.service(row.name)) {
                             (health.symbol()) (row.name)
                         }
+                        (row.instances.service_label())
                     }
                     td { (row.instances.bars()) }
                     td.w2 {
@@ -115,7 +136,7 @@ impl Services<'_> {
                     td.w2.script { (day(&row.day)) }
                     td.r.soft { (time(row.changed)) }
                 }
-                (problems(&row.problems, COLUMNS))
+                (problems(&own, COLUMNS))
             }
         }
     }
@@ -137,6 +158,9 @@ fn empty(datacenter: &str) -> Markup {
 const EXAMPLE: &str = r#"curl -X PUT localhost:8500/v1/agent/service/register -d '{
   "Name": "web", "Port": 9000,
   "Check": { "HTTP": "http://localhost:9000/", "Interval": "5s" } }'"#;
+
+/// A problem of so many rows stands once, above the list.
+const SHARED_MIN: usize = 3;
 
 const COLUMNS: usize = 5;
 

@@ -22,7 +22,15 @@ pub(super) fn with_titles(
     [titles.iter().map(|it| (*it).to_owned()).collect()].into_iter().chain(rows).collect()
 }
 
-pub(super) fn layout(mut rows: Vec<Vec<String>>, has_colour: bool) -> String {
+pub(super) fn layout(rows: Vec<Vec<String>>, has_colour: bool) -> String {
+    layout_with(rows, |_, title, cell| Colour::of_cell(title, cell).filter(|_| has_colour))
+}
+
+/// `colour` gets the number of a row below the heading, the title of a column, and the cell.
+pub(super) fn layout_with(
+    mut rows: Vec<Vec<String>>,
+    colour: impl Fn(usize, &str, &str) -> Option<Colour>,
+) -> String {
     let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
     for row in &mut rows {
         for (cell, width) in row.iter_mut().zip(&mut widths) {
@@ -36,8 +44,8 @@ pub(super) fn layout(mut rows: Vec<Vec<String>>, has_colour: bool) -> String {
     for row in &rows {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
-            let title = rows[0].get(column).filter(|_| has_colour && !lines.is_empty());
-            match title.and_then(|it| Colour::of_cell(it, cell)) {
+            let place = lines.len().checked_sub(1).zip(rows[0].get(column));
+            match place.and_then(|(number, title)| colour(number, title, cell)) {
                 Some(colour) => line += &colour.paint(cell),
                 None => line += cell,
             }

@@ -59,6 +59,21 @@ impl<'a> Terminal<'a> {
         _ = writeln!(self.out, "{text}");
     }
 
+    /// Like [`table`](Self::table). The coloured cells of the rows with these numbers are red.
+    #[doc(hidden)]
+    pub fn table_with_red(
+        &mut self,
+        titles: &[&str],
+        rows: impl Iterator<Item = Vec<String>>,
+        is_red: impl Fn(usize) -> bool,
+    ) {
+        let text = table::layout_with(table::with_titles(titles, rows), |number, title, cell| {
+            let colour = Colour::of_cell(title, cell).filter(|_| self.tty.has_colour)?;
+            Some(if is_red(number) { Colour::Red } else { colour })
+        });
+        _ = writeln!(self.out, "{text}");
+    }
+
     /// Like [`item`](Self::item), in a colour where that is allowed.
     pub fn coloured_item(&mut self, colour: Option<Colour>, text: &str) {
         match colour.filter(|_| self.tty.has_colour) {

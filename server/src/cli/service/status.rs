@@ -5,18 +5,21 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribune_api::traffic::{Consumers, Refusal, Refusals, period_text};
+use tribune_api::traffic::{Consumers, Refusal, Refusals};
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::config::open;
 use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
-use crate::cli::{consumers, counted};
+use crate::cli::{age, consumers, counted};
 
 /// List the services, with the number of their instances that DNS returns
 #[derive(Args, Debug)]
 pub(crate) struct List {
+    /// List only the services that are down, and then those of which an instance fails, has a warning or is refused.
+    #[arg(long)]
+    failing: bool,
     #[command(flatten)]
     format: Format,
     #[command(flatten)]
@@ -44,6 +47,9 @@ pub(crate) struct Show {
 #[serde(rename_all = "PascalCase")]
 struct Summary {
     name: String,
+    /// Empty if the server runs a release up to 0.3.0.
+    #[serde(default, skip_serializing)]
+    health: String,
     instances: usize,
     passing: usize,
     #[serde(rename = "InDNS")]
@@ -112,11 +118,16 @@ impl List {
             service.refused += 1;
             service.reason = Some(Reason::refused(&refusal));
         }
+        let mut services = Vec::from_iter(services.into_values());
+        if self.failing {
+            services.retain(|it| it.refused != 0 || it.check.is_some() && it.health != "ok");
+            services.sort_by_key(|it| it.health != "down");
+        }
         if self.format.is_json() {
-            print_json(&Vec::from_iter(services.values()), terminal);
+            print_json(&services, terminal);
             return Ok(());
         }
-        let remark = shared_remark(services.values().map(|it| it.reason.as_ref()));
+        let remark = shared_remark(services.iter().map(|it| it.reason.as_ref()));
         let row = |it: &Summary| {
             let numbers = [it.instances, it.passing, it.in_dns].map(|it| it.to_string());
             let is_repeated = |reason: &Reason| {
@@ -128,7 +139,8 @@ impl List {
             [it.name.clone()].into_iter().chain(numbers).chain(problem).collect()
         };
         let titles = ["Service", "Instances", "Passing", "In DNS", "First problem"];
-        terminal.table(&titles, services.values().map(row));
+        terminal
+            .table_with_red(&titles, services.iter().map(row), |it| services[it].health == "down");
         print_remark(remark, terminal);
         Ok(())
     }
@@ -271,13 +283,7 @@ impl Reason {
 
     /// For how long it has been so, after a comma. Empty if that is unknown.
     fn duration(&self) -> String {
-        let Some(since) = self.since.as_deref().and_then(tribune_api::history::parse_time) else {
-            return String::new();
-        };
-        format!(
-            ", for {}",
-            period_text(tribune_io::clock::wall().0.saturating_sub(since.0) / 1_000)
-        )
+        self.since.as_deref().and_then(age).map(|it| format!(", for {it}")).unwrap_or_default()
     }
 }
 

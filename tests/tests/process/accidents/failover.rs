@@ -57,7 +57,7 @@ fn a_short_blocking_query_of_another_datacenter_waits_for_its_next_leader() {
 }
 
 /// Gives a server a small disk for its log, which only its process sees.
-fn use_small_disk(agent: &mut Agent) {
+pub(crate) fn use_small_disk(agent: &mut Agent) {
     if agent.arguments.iter().any(|it| it == "-server") {
         let dir = agent.data().join("raft").display().to_string();
         let script = format!(

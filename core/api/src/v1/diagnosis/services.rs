@@ -23,6 +23,7 @@ use tribune_state::catalog::{Name, Position, fold};
 use tribune_state::{Reader, Snapshot, Status};
 
 use self::cause::Cause;
+pub(super) use self::cause::{first_line, shortened};
 use super::Severity::Notice;
 use super::{Finding, REGISTRATION_REFUSED, list};
 use crate::cached::is_local;
@@ -249,13 +250,15 @@ fn mass_failure(rows: Reader<'_>, name: &str) -> Finding {
 
 /// What clients get. `usually` is that unless failed instances are kept.
 fn effect(rows: Reader<'_>, name: &str, usually: &str) -> String {
+    unusual_effect(rows, name).map_or_else(|| format!("Clients get {usually}."), str::to_owned)
+}
+
+pub(super) fn unusual_effect(rows: Reader<'_>, name: &str) -> Option<&'static str> {
     if rows.is_failing_open(name) {
-        "It fails open, so clients get failed instances.".to_owned()
-    } else if rows.mass_failure(name).is_some_and(|it| it.keeps) {
-        "Clients still get the failed instances, for a limited time.".to_owned()
-    } else {
-        format!("Clients get {usually}.")
+        return Some("It fails open, so clients get failed instances.");
     }
+    let keeps = rows.mass_failure(name).is_some_and(|it| it.keeps);
+    keeps.then_some("Clients still get the failed instances, for a limited time.")
 }
 
 /// One finding for the services that get none of their own.
@@ -271,10 +274,10 @@ const SERVICE_DOWN: &str = "service_down";
 const MASS_FAILURE: &str = "mass_failure";
 
 /// For so long, an instance that has been healthy may be restarting.
-const RESTART_MAX: Duration = Duration::from_secs(10);
+pub(super) const RESTART_MAX: Duration = Duration::from_secs(10);
 
 /// For so long, a deployment may have removed the old instances before the new ones pass.
-const START_MAX: Duration = Duration::from_secs(60);
+pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
 /// After the removal of its failed instances, the lookups of a service have this time to reach a server.
 const SEEN_MEMORY: Duration = Duration::from_secs(30);

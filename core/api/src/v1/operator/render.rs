@@ -19,7 +19,7 @@ impl OperatorReply {
             Self::State(it) => state(it),
             Self::KvReplication(status) => return replication::status(status, pretty),
             Self::Session(status) => return status.response(pretty),
-            Self::Page(view) => return view.response(),
+            Self::Page(view) => return view.response(pretty),
         };
         json.response(pretty)
     }

@@ -4,9 +4,9 @@ use tribune_acl::Permissions;
 use tribune_ui::page::Failure;
 use tribune_ui::{Datacenter, Frame, Links, Section, segment};
 
-use super::Path;
 use super::form::Fields;
 use super::session::{return_url, reword};
+use super::{Path, see_other};
 use crate::plan::Context;
 use crate::wire::error::{Error, Outcome};
 use crate::wire::http::{Content, Method, Request, Response};
@@ -53,6 +53,11 @@ pub fn without_datacenter(
 pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> Response {
     let is_error = 400 <= response.status && response.content == Content::Text;
     let Some(path) = Path::parse(request.path).filter(|_| is_error) else { return response };
+    // A server of a release up to 0.3.0 lacks the first page, and `block_endpoints` may cover a part of it.
+    let is_blocked = response.body == Error::Blocked.to_string();
+    if path.section == "status" && (response.status == 404 || is_blocked) {
+        return see_other(Links::new(path.depth, &path.datacenter).section(Section::Services));
+    }
     let own = &context.datacenter;
     let text = String::from_utf8_lossy(&response.body);
     let is_about_token = response.status == 403

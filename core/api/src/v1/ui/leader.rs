@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use tribune_acl::Visibility;
 use tribune_base::id::SessionId;
-use tribune_base::time::{Duration, LeaderTime};
+use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_state::{Session, Snapshot};
 use tribune_ui::page::RaftLog;
 use tribune_ui::{Action, List};
 
-use super::{Place, cluster, locks};
+use super::{Place, cluster, html, locks, status};
+use crate::ask::Ask;
 use crate::evaluate::QueryContext;
 use crate::limits::Steps;
 use crate::plan::{Context, Plan};
@@ -19,7 +20,7 @@ use crate::v1::coordinate::Coordinates;
 use crate::v1::diagnosis::Diagnosis;
 use crate::v1::operator::{self, OperatorCall};
 use crate::v1::replication;
-use crate::wire::http::{Content, ReadMeta, Response};
+use crate::wire::http::{ReadMeta, Response};
 
 /// A request for such a page.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -35,6 +36,9 @@ pub(super) enum Page {
     /// The question before an action on the cluster.
     Question(Action),
     Locks(List),
+    Status,
+    /// The same for the API.
+    StatusAsJson,
 }
 
 /// The data of the page.
@@ -54,19 +58,22 @@ pub struct LeaderView {
     pub remaining: BTreeMap<SessionId, Duration>,
     /// `None`: the server does not lead.
     pub clock: Option<LeaderTime>,
+    #[doc(hidden)]
+    pub time: WallTime,
     pub snapshot: Snapshot,
     pub coordinates: Arc<Coordinates>,
     pub context: Arc<Context>,
 }
 
-pub(super) fn plan(place: Place, page: Page, visibility: Visibility) -> Plan {
+pub(super) fn plan(ask: &Ask<'_>, depth: usize, page: Page) -> Plan {
+    let (place, visibility) = (Place::new(ask, depth), ask.caller.visibility());
     let call = OperatorCall::Page(Box::new(LeaderPage { place, page, visibility }));
-    Plan::Operator { call, pretty: false }
+    Plan::Operator { call, pretty: ask.pretty() }
 }
 
 impl LeaderPage {
     pub(crate) const fn is_about_servers(&self) -> bool {
-        !matches!(self.page, Page::Locks(_))
+        matches!(self.page, Page::Cluster | Page::Question(_))
     }
 
     pub(crate) const fn needs_leader(&self) -> bool {
@@ -82,22 +89,26 @@ impl LeaderPage {
 }
 
 impl LeaderView {
-    /// Renders the page.
-    pub(crate) fn response(&self) -> Response {
+    /// Renders the page. `pretty` is for JSON.
+    pub(crate) fn response(&self, pretty: bool) -> Response {
         let (place, snapshot) = (self.page.place, self.snapshot.reader(&self.page.visibility));
         // These pages have no filter expressions.
         let steps = Steps::unlimited();
         let cx = QueryContext::new(snapshot, &self.coordinates, &self.context, &steps);
-        let html = match &self.page.page {
-            Page::Cluster => cluster::render(place, self, &cx),
-            Page::Question(action) => cluster::question(place, *action, &self.health, &cx),
-            Page::Locks(list) => locks::render(place, list, self, &cx),
+        let response = match &self.page.page {
+            Page::Cluster => html(200, cluster::render(place, self, &cx)),
+            Page::Question(action) => {
+                html(200, cluster::question(place, *action, &self.health, &cx))
+            }
+            Page::Locks(list) => html(200, locks::render(place, list, self, &cx)),
+            Page::Status => status::page(place, self, &cx),
+            Page::StatusAsJson => status::json(self, &cx, pretty),
         };
         // Without these headers, the script of the page would take the response for a proxy's error.
         let known_leader = !place.is_unconfirmed;
         let (index, last_contact) = (self.snapshot.index(), Duration::ZERO);
-        let meta = Some(ReadMeta { index, known_leader, last_contact, effective: None });
-        Response { content: Content::Html, meta, body: html.into(), ..Response::empty(200) }
+        let meta = ReadMeta { index, known_leader, last_contact, effective: None };
+        Response { meta: (response.status == 200).then_some(meta), ..response }
     }
 }
 

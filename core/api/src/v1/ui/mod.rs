@@ -33,6 +33,7 @@ mod service;
 mod services;
 mod session;
 mod sign_on;
+mod status;
 mod submission;
 mod versions;
 mod visible;
@@ -64,7 +65,7 @@ use self::sign_on::SIGN_ON;
 pub use self::sign_on::SignOn;
 pub use self::submission::{Submission, Task};
 use crate::ask::Ask;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan};
 use crate::v1::login::oidc;
@@ -80,6 +81,15 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 pub(crate) const SIGN_ON_METHODS: Endpoint =
     Get.at(sign_on::METHODS, |ask| read(ask, 0, Page::SignOnMethods));
+
+pub(crate) const STATUS: Endpoint = Get
+    .at("/v1/operator/status", |ask| {
+        Ok(ask
+            .other_datacenter("")
+            .unwrap_or_else(|| leader::plan(ask, 0, leader::Page::StatusAsJson)))
+    })
+    // Its work grows with the failing instances, and any token may ask.
+    .with(Properties::DEFAULT);
 
 /// A query for a page.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -252,8 +262,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(link) = moved_page(&path) {
         return Ok(moved(&link));
     }
-    let of_leader =
-        |page| Ok(leader::plan(Place::new(ask, path.depth), page, ask.caller.visibility()));
+    let of_leader = |page| Ok(leader::plan(ask, path.depth, page));
     let page = match (path.section, path.rest) {
         ("services" | "nodes" | "locks", _) if ask.has("ask") => {
             let (subject, action) = Subject::parse(ask, path.section, path.name())?;
@@ -275,6 +284,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
             let actions = [Action::Transfer, Action::RemoveServer, Action::Autopilot];
             return of_leader(leader::Page::Question(question::action(ask, &actions)?));
         }
+        ("status", "") => return of_leader(leader::Page::Status),
         ("cluster", "") => return of_leader(leader::Page::Cluster),
         ("locks", "") => return of_leader(leader::Page::Locks(list(ask)?)),
         ("datacenters", _) => Page::Datacenters(ask.filled("unreachable").map(ToOwned::to_owned)),
@@ -314,16 +324,16 @@ fn moved_page(path: &Path<'_>) -> Option<String> {
     }
 }
 
-/// Sends the browser to the services, if the path names no page.
+/// Sends the browser to the status, if the path names no page.
 fn first_page(ask: &Ask<'_>) -> Plan {
-    let services = Section::Services.path();
+    let status = Section::Status.path();
     match ask.request.path.strip_prefix("/ui/").unwrap_or_default() {
         "" | "setting" | "settings" => {
-            moved(&format!("{}/{services}", key_path(ask.context.datacenter.as_bytes(), true)))
+            moved(&format!("{}/{status}", key_path(ask.context.datacenter.as_bytes(), true)))
         }
-        path if path.ends_with('/') => moved(services),
+        path if path.ends_with('/') => moved(status),
         // A colon or a backslash would lead to another site.
-        _ => moved(&format!("{}/{services}", key_path(&ask.rest, true))),
+        _ => moved(&format!("{}/{status}", key_path(&ask.rest, true))),
     }
 }
 
@@ -332,12 +342,25 @@ fn moved(path: &str) -> Plan {
     Plan::Answer(Response::empty(302).with_header("Location", path.to_owned()))
 }
 
-/// The paths of the endpoints with the same data as the page at `path`.
+const STATUS_DATA: &[&str] = &[
+    "/v1/operator/status",
+    "/v1/operator/diagnose",
+    "/v1/catalog/nodes",
+    "/v1/catalog/services",
+    "/v1/health/service",
+    "/v1/kv/",
+];
+
+/// The paths of the endpoints with the same data as the page or summary at `path`.
 pub(crate) fn same_data(path: &str) -> Vec<String> {
     if path == SIGN_ON {
         return vec![oidc::AUTH_URL.to_owned(), oidc::CALLBACK.to_owned()];
     }
-    let page = path.strip_prefix("/ui/").and_then(|it| it.split_once('/')).map(|it| it.1);
+    let page = match path {
+        "/v1/operator/status" => Some("status"),
+        "/v1/session/locks" => Some("kv/"),
+        _ => path.strip_prefix("/ui/").and_then(|it| it.split_once('/')).map(|it| it.1),
+    };
     let Some(page) = page else { return Vec::new() };
     let (section, name) = page.split_once('/').unwrap_or((page, ""));
     let paths: &[&str] = match section {
@@ -347,6 +370,7 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
         "flags" => return vec![format!("/v1/kv/flags/{name}")],
         "acls" => return acl::same_data(name),
         "snapshot" => return vec![crate::v1::snapshot::PATH.to_owned()],
+        "status" => STATUS_DATA,
         "locks" => &["/v1/session/list"],
         "cluster" => &["/v1/operator/autopilot/state"],
         "datacenters" => &["/v1/catalog/datacenters"],

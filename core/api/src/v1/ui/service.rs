@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_state::history::HealthChange;
 use tribune_state::{HealthInstance, Node, Status};
-use tribune_ui::page::{Instance, Service};
+use tribune_ui::page::{FilteredService, Instance, Placement, Service};
 use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
+use super::condition::Condition;
 use super::frame::{absent, document, frame, instance_health};
 use super::history::{check_row, day, events};
 use crate::evaluate::QueryContext;
+use crate::filter::Rows;
 use crate::sort;
 use crate::wire::parameter::decode;
 
@@ -35,7 +37,13 @@ pub(super) fn render(
     let history = changes(name, instances.iter().map(|it| &*it.node.name).collect(), cx);
     let versions = versions(&instances, status);
     sort::by_key(&mut instances, |it| Reverse(status(it)));
-    let shown = list.on_page(instances.iter());
+    let (condition, invalid_filter) = Condition::parse(&list.filter, Rows::HealthInstances);
+    let mut matching = Counts::default();
+    let found = instances.iter().filter(|it| matches(it, &condition, cx));
+    let found = found.inspect(|it| matching.add(status(it), 1));
+    let found: Vec<_> =
+        found.filter(|it| list.health.is_none_or(|want| want == status(it))).collect();
+    let shown: Vec<_> = list.on_page(found.into_iter()).collect();
     let tags: BTreeSet<_> = instances.iter().flat_map(|it| &it.service.tags).collect();
     let is_common = |pair: &(&String, &String)| {
         let has = |it: &HealthInstance<'_>| {
@@ -58,7 +66,7 @@ pub(super) fn render(
         counts,
         versions,
         list,
-        instances: shown.map(|it| instance(it, &history, cx)).collect(),
+        instances: shown.iter().map(|it| instance(it, &history, cx)).collect(),
         history: events(&history, &services, cx),
         domain: &cx.context.domain,
         dashboard: dashboard(&first.name, cx),
@@ -74,7 +82,26 @@ pub(super) fn render(
         queries: queries.map(|it| it.name.as_str()).filter(|it| !it.is_empty()).collect(),
         config: has_config.then_some(folder),
     };
-    (200, document(&page, cx))
+    let placement = |it: &&HealthInstance<'_>| Placement {
+        zone: it.service.locality().zone,
+        weight: (!has_one_weight).then_some(it.service.weights.passing),
+    };
+    let placements = shown.iter().map(placement).collect();
+    (200, document(&FilteredService { service: page, matching, invalid_filter, placements }, cx))
+}
+
+fn matches(it: &HealthInstance<'_>, condition: &Condition, cx: &QueryContext<'_>) -> bool {
+    match condition {
+        Condition::Words(words) if words.is_empty() => true,
+        Condition::Words(words) => {
+            let (node, service, zone) = (it.node, it.service, it.service.locality().zone);
+            let fields = [&service.id, &node.name, &node.address, &service.address, &zone];
+            let fields: Vec<_> =
+                fields.into_iter().chain(&service.tags).map(|it| it.to_lowercase()).collect();
+            words.iter().all(|word| fields.iter().any(|it| it.contains(word)))
+        }
+        Condition::Expression(filter) => filter.accepts_within(it, cx.steps),
+    }
 }
 
 /// What identifies an instance in a form.

@@ -34,8 +34,8 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
         has_services = true;
         if has_match(name, &condition, cx) {
             let instances = unhealthy.counts(name, len);
-            counts.add(instances.worst(), 1);
-            if list.health.is_none_or(|it| it == instances.worst()) {
+            counts.add(instances.of_service(), 1);
+            if list.health.is_none_or(|it| it == instances.of_service()) {
                 found.push(Found { name, instances });
             }
         }
@@ -43,7 +43,7 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     // The services are sorted by name already, and the sort is stable.
     match list.order {
         Order::Name => {}
-        Order::Health => sort::by_key(&mut found, |it| Reverse(it.instances.worst())),
+        Order::Health => sort::by_key(&mut found, |it| Reverse(it.instances.of_service())),
         Order::Size => sort::by_key(&mut found, |it| Reverse(it.instances.total())),
     }
     let shown = list.on_page(found.iter());

@@ -82,11 +82,11 @@ pub(super) fn has_failed_instance(rows: Reader<'_>, name: &str) -> bool {
     !failed.is_empty()
 }
 
-fn first_line(check: &Check) -> &str {
+pub(in crate::v1::diagnosis) fn first_line(check: &Check) -> &str {
     shortened(check.output.lines().map(str::trim).find(|it| !it.is_empty()).unwrap_or_default())
 }
 
-fn shortened(text: &str) -> &str {
+pub(in crate::v1::diagnosis) fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_LEN_MAX)]
 }
 

@@ -1,0 +1,189 @@
+//! `tribune status`
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tribune_base::text::shell_word;
+use tribune_client::command::colour::Colour;
+
+use super::client::{Client, Reply, RequestError};
+use super::config::open;
+use super::format::{Format, print_json};
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+use super::{age, counted, table};
+
+/// Say whether all is well. Exits with 0 if it is, 1 for a warning, 2 if it is critical, and 3 if that is unknown
+#[derive(Args, Debug)]
+pub(crate) struct Status {
+    /// Print all problems, with their advice.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    target: Target,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Summary {
+    severity: String,
+    headline: String,
+    problems: Vec<Line>,
+    omitted_problems: usize,
+    facts: Vec<Line>,
+    keys: Vec<ChangedKey>,
+}
+
+/// A problem or a fact.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Line {
+    #[serde(alias = "Severity")]
+    name: String,
+    #[serde(alias = "Problem")]
+    text: String,
+    advice: String,
+    command: String,
+    argument: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ChangedKey {
+    key: String,
+    time: Option<String>,
+    deleted: bool,
+}
+
+impl Status {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<ExitCode, Failure> {
+        let unknown = |message: String| Failure { code: 3, ..Failure::new(message) };
+        if let Some(first) = self.args.first() {
+            return Err(unknown(format!(
+                "Unexpected argument {first:?}. Use `tribune services show NAME`"
+            )));
+        }
+        let client = open(&self.target, terminal).map_err(unknown)?;
+        let answer = self.fetch(&client).map_err(|error| match error {
+            RequestError::Status { status: 404, .. } => unknown(TOO_OLD.to_owned()),
+            _ => unknown(format!("Error requesting the status: {error}")),
+        })?;
+        let summary = Summary::deserialize(&answer)
+            .map_err(|it| unknown(format!("Unexpected response: {it}")))?;
+        if self.format.is_json() {
+            print_json(&answer, terminal);
+        } else {
+            self.print(&summary, terminal);
+        }
+        Ok(ExitCode::from(match &*summary.severity {
+            "ok" => 0,
+            "warning" => 1,
+            _ => 2,
+        }))
+    }
+
+    /// Asks the leader, or else any server, or else the agent.
+    fn fetch(&self, client: &Client) -> Result<Value, RequestError> {
+        let ask =
+            |query: &[_]| client.get("/v1/operator/status", query).and_then(Reply::json::<Value>);
+        let is_outage =
+            |error: &RequestError| matches!(error, RequestError::Status { status: 500.., .. });
+        // A request for the leader would wait for an election.
+        let leader = client.get("/v1/status/leader", &[]).and_then(Reply::json::<String>);
+        if leader.is_ok_and(|it| !it.is_empty()) {
+            match ask(&[]) {
+                Err(error) if is_outage(&error) => {}
+                answer => return answer,
+            }
+        }
+        match ask(&[("stale", "")]) {
+            Err(error) if is_outage(&error) && self.target.datacenter.is_none() => {
+                Ok(outage(client, &error))
+            }
+            answer => answer,
+        }
+    }
+
+    fn print(&self, summary: &Summary, terminal: &mut Terminal<'_>) {
+        if summary.severity == "ok" {
+            terminal.coloured_item(
+                Some(Colour::Green),
+                &format!("{:INDENT$}{}", "OK", summary.headline),
+            );
+        }
+        let shown = summary.problems.len().min(if self.all { usize::MAX } else { PROBLEMS_MAX });
+        for problem in &summary.problems[..shown] {
+            let line = format!("{:INDENT$}{}", problem.name.to_uppercase(), problem.text);
+            terminal.coloured_item(Colour::of_health(&problem.name), &line);
+            if self.all && !problem.advice.is_empty() {
+                terminal.item(format!("{:INDENT$}{}", "", problem.advice));
+            }
+            terminal.item(format!("{:INDENT$}{}", "", self.command(problem)));
+        }
+        let others = summary.problems.len() - shown + summary.omitted_problems;
+        if others != 0 {
+            let hint = if self.all { "" } else { ", which -all prints" };
+            terminal.item(format!("{:INDENT$}{}{hint}", "", counted(others, "further problem")));
+        }
+        if !summary.facts.is_empty() {
+            terminal.line("");
+            let row = |it: &Line| vec![format!("{:8}", it.name), it.text.clone(), self.command(it)];
+            terminal.line(table::columns(summary.facts.iter().map(row)));
+        }
+        if !summary.keys.is_empty() {
+            terminal.line("\nLatest changes of keys");
+            let row = |it: &ChangedKey| {
+                let time =
+                    it.time.as_deref().and_then(age).map_or("earlier".to_owned(), |it| it + " ago");
+                vec![
+                    format!("  {time}"),
+                    (if it.deleted { "deleted" } else { "written" }).to_owned(),
+                    it.key.clone(),
+                ]
+            };
+            terminal.line(table::columns(summary.keys.iter().map(row)));
+        }
+    }
+
+    /// The command with the details of a line.
+    fn command(&self, Line { command, argument, .. }: &Line) -> String {
+        let mut text = format!("tribune {command}");
+        text.extend(
+            self.target.datacenter.as_deref().map(|it| format!(" -datacenter={}", shell_word(it))),
+        );
+        if argument.starts_with('-') {
+            text += " --";
+        }
+        if argument.is_empty() { text } else { format!("{text} {}", shell_word(argument)) }
+    }
+}
+
+/// The status if no server has given one. The agent's own diagnosis says why, if the token may read it.
+fn outage(client: &Client, error: &RequestError) -> Value {
+    let diagnosis = client.get("/v1/operator/diagnose", &[]).and_then(Reply::json::<Value>);
+    let mut problems =
+        diagnosis.ok().and_then(|it| it["Findings"].as_array().cloned()).unwrap_or_default();
+    if problems.first().is_none_or(|it| it["Severity"] != "critical") {
+        let problem = format!("No server answers: {error}");
+        let finding = json!({ "Severity": "critical", "Kind": "no_servers", "Subject": "", "Problem": problem, "Advice": "" });
+        problems.insert(0, finding);
+    }
+    for problem in &mut problems {
+        (problem["Command"], problem["Argument"]) = (json!("operator diagnose"), json!(""));
+    }
+    json!({ "Severity": "critical", "Headline": problems[0]["Problem"], "Complete": false, "Problems": problems })
+}
+
+/// The width of the first column.
+const INDENT: usize = 10;
+
+/// With these, the status fits on a screen.
+const PROBLEMS_MAX: usize = 5;
+
+const TOO_OLD: &str = "Error requesting the status: this agent or the leader runs a release up to 0.3.0. Use `tribune operator diagnose`.";

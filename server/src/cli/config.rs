@@ -88,6 +88,7 @@ impl Config {
                 let (name, cas) = (entry.full_name()?, condition.index()?);
                 let cas = cas.as_deref().map(|it| ("cas", it));
                 let client = open(&entry.kind.target, terminal)?;
+                let is_absent = client.get(&path(&name), &[]).is_ok_and(|it| it.status == 404);
                 let reply = client.delete(&path(&name), cas.as_slice());
                 let reply: Value = reply
                     .and_then(Reply::json)
@@ -96,6 +97,10 @@ impl Config {
                     return Err(format!("Config entry not deleted: {name}").into());
                 }
                 terminal.line(format!("Config entry deleted: {name}"));
+                if is_absent {
+                    terminal.note("Warning: nothing was deleted. No entry has this kind and name.");
+                    terminal.hint("`tribune config list -kind=KIND` lists the names.");
+                }
                 xds::warn_of_entries(&client, &name, terminal);
             }
             Self::Migrate(command) => command.run(terminal)?,

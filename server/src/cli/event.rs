@@ -2,6 +2,7 @@
 
 use clap::Args;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::client::Client;
 use super::pattern;
@@ -59,11 +60,38 @@ impl Event {
             .and_then(|it| it.json())
             .map_err(|error| format!("Error firing event: {error}"))?;
         terminal.line(format!("Event ID: {}", fired.id));
+        if let Some(flag) =
+            self.recipients.unmatched(&client).filter(|_| terminal.hints.for_result().is_none())
+        {
+            terminal.note(format!(
+                "Warning: -{flag} matches nothing in the catalog, so no agent may take this event."
+            ));
+        }
         Ok(())
     }
 }
 
 impl Recipients {
+    /// The flag whose expression matches no name in the catalog.
+    fn unmatched(&self, client: &Client) -> Option<&'static str> {
+        let lists = [
+            ("node", &self.node, "nodes", "Node"),
+            ("service", &self.service, "services", "ServiceName"),
+        ];
+        for (flag, pattern, list, field) in lists.into_iter().filter(|it| !it.1.is_empty()) {
+            let filter = format!("{field} matches {}", json!(pattern));
+            let found =
+                client.get(&format!("/v1/catalog/{list}"), &[("stale", ""), ("filter", &filter)]);
+            if found
+                .and_then(|it| it.json::<Value>())
+                .is_ok_and(|it| it == json!([]) || it == json!({}))
+            {
+                return Some(flag);
+            }
+        }
+        None
+    }
+
     /// Checks the flags, and returns them as parameters.
     pub(super) fn query(&self) -> Result<Vec<(&str, &str)>, Failure> {
         let filters = [("node", &*self.node), ("service", &*self.service), ("tag", &*self.tag)];

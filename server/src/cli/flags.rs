@@ -107,6 +107,9 @@ impl Import {
         };
         let flags =
             file::import(&text, &self.hash).map_err(|it| format!("No flag is imported:\n{it}"))?;
+        if flags.is_empty() {
+            terminal.note("Warning: nothing was imported. The file has no flags.");
+        }
         if OPERATIONS_MAX < flags.len() && !self.in_parts {
             let count = flags.len();
             return Err(Failure::new(format!(

@@ -93,9 +93,14 @@ impl Keyring {
         let failed = |error| format!("error: {error}");
         if let Some((key, method, what)) = change {
             terminal.line(format!("==> {what}..."));
+            let is_absent = method == Method::DELETE && lacks(&client, key);
             let body = serde_json::json!({ "Key": key }).to_string() + "\n";
             let changed = client.request(&method, PATH, &query, body.into());
             changed.and_then(|it| it.ok()).map_err(failed)?;
+            if is_absent {
+                terminal
+                    .note("Warning: this agent had no such key. -list shows the installed ones.");
+            }
             return Ok(());
         }
         if !self.format.is_json() {
@@ -110,6 +115,12 @@ impl Keyring {
         });
         Ok(())
     }
+}
+
+/// Whether the agent is known not to have a key.
+fn lacks(client: &Client, key: &str) -> bool {
+    let pools = client.get(PATH, &[("local-only", "true")]).and_then(|it| it.json::<Vec<Pool>>());
+    pools.is_ok_and(|all| all.iter().all(|it| !it.keys.contains_key(key)))
 }
 
 fn show(pool: &Pool, terminal: &mut Terminal<'_>) {

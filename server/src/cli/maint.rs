@@ -4,27 +4,35 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
+use tribune_state::catalog::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
-use super::client::Client;
+use super::client::{Client, Reply, RequestError};
 use super::format::{Format, print_json};
+use super::service::whereabouts;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::text::one_line;
 
-/// Show and change maintenance mode of this node or one of its services
+/// Show and change maintenance mode of a node or one of its services
 #[derive(Args, Debug)]
 pub(crate) struct Maint {
+    /// List all nodes and services of the datacenter that are in maintenance.
+    #[arg(long)]
+    all: bool,
     /// End maintenance mode.
     #[arg(long)]
     disable: bool,
     /// Start maintenance mode: DNS and health queries leave the node or service out.
     #[arg(long)]
     enable: bool,
+    /// The name of the node. [default: this agent's]
+    #[arg(long, value_name = "name")]
+    node: Option<String>,
     /// The reason, which other users see.
     #[arg(long, default_value = "", value_name = "string")]
     reason: String,
-    /// The id of a service of this agent. Without it, the whole node is meant.
+    /// The id of a service on that node. Without it, the whole node is meant.
     #[arg(long, default_value = "", value_name = "serviceID")]
     service: String,
     #[command(flatten)]
@@ -40,6 +48,8 @@ pub(crate) struct Maint {
 struct Check {
     #[serde(rename = "CheckID")]
     id: String,
+    #[serde(default)]
+    node: String,
     #[serde(default)]
     notes: String,
     #[serde(rename = "ServiceID", default)]
@@ -69,35 +79,117 @@ impl Maint {
         if !self.enable && !self.disable && !self.service.is_empty() {
             return Err(Failure::new("Service requires either -enable or -disable"));
         }
+        if self.all && (self.enable || self.disable || self.node.is_some()) {
+            return Err(Failure::new(
+                "-all only lists, and takes none of -enable, -disable and -node",
+            ));
+        }
+        // A variable that is not set must not drain this agent's node.
+        if self.node.as_deref() == Some("") {
+            return Err(Failure::new("-node is empty"));
+        }
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         if self.enable || self.disable {
             self.switch(&client, terminal)
+        } else if self.all || self.node.is_some() {
+            self.list_from_catalog(&client, terminal)
         } else {
             list(&client, &self.format, terminal)
         }
     }
 
     fn switch(&self, client: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let (query, verb, done): (Vec<_>, _, _) = if self.enable {
+        let (mut query, verb, done): (Vec<_>, _, _) = if self.enable {
             (vec![("enable", "true"), ("reason", self.reason.as_str())], "enabling", "enabled")
         } else {
             (vec![("enable", "false")], "disabling", "disabled")
         };
+        query.extend(self.node.as_deref().map(|it| ("agent", it)));
         let service = &self.service;
         let (path, what) = if service.is_empty() {
             ("/v1/agent/maintenance".to_owned(), "node")
         } else {
             (format!("/v1/agent/service/maintenance/{service}"), "service")
         };
-        let switched = client.put(&path, &query, "").and_then(|it| it.ok());
-        switched.map_err(|error| format!("Error {verb} {what} maintenance: {error}"))?;
+        let was_enabled = self.is_enabled(client);
+        if let Err(error) = client.put(&path, &query, "").and_then(Reply::ok) {
+            let message = format!("Error {verb} {what} maintenance: {error}");
+            if matches!(error, RequestError::Status { status: 404, .. }) {
+                let hint = match &**service {
+                    "" => "`tribune members` lists the agents. Maintenance needs one that runs."
+                        .to_owned(),
+                    id => whereabouts::hint(client, id, "service"),
+                };
+                client.api.hints().explain(&message, &hint);
+            }
+            return Err(message.into());
+        }
         terminal.line(if service.is_empty() {
             format!("Node maintenance is now {done}")
         } else {
             format!("Service maintenance is now {done} for {service:?}")
         });
+        if was_enabled == Some(self.enable) {
+            terminal.note(format!("Warning: maintenance of this {what} was {done} already."));
+            terminal.hint("`tribune maint -all` lists all that is in maintenance, and -node names another node.");
+        }
         Ok(())
+    }
+
+    /// Whether the node or service is in maintenance. `None`: that is unknown.
+    fn is_enabled(&self, client: &Client) -> Option<bool> {
+        let id = match &*self.service {
+            "" => NODE_MAINTENANCE.to_owned(),
+            service => format!("{SERVICE_MAINTENANCE_PREFIX}{service}"),
+        };
+        let Some(node) = &self.node else {
+            let reply =
+                client.get("/v1/agent/checks", &[("filter", &format!("CheckID == {}", json!(id)))]);
+            return Some(!reply.and_then(Reply::json::<BTreeMap<String, Check>>).ok()?.is_empty());
+        };
+        let checks: Vec<Check> =
+            client.get(&format!("/v1/health/node/{node}"), &[]).and_then(Reply::json).ok()?;
+        // A token that may read the node sees at least the check of its agent.
+        (!checks.is_empty()).then(|| checks.iter().any(|it| it.id == id))
+    }
+
+    fn list_from_catalog(
+        &self,
+        client: &Client,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let reply = match &self.node {
+            Some(node) => client.get(&format!("/v1/health/node/{node}"), &[]),
+            None => {
+                client.get("/v1/health/state/critical", &[("filter", r#"CheckID matches "^_""#)])
+            }
+        };
+        let mut checks: Vec<Check> = reply
+            .and_then(Reply::json)
+            .map_err(|error| format!("Error listing the checks: {error}"))?;
+        if let Some(node) = self.node.as_ref().filter(|_| checks.is_empty()) {
+            return Err(format!("Error: no agent has the name {node:?}").into());
+        }
+        checks.retain(|it| {
+            it.id == NODE_MAINTENANCE || it.id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+        });
+        if self.format.is_json() {
+            print_json(&Vec::from_iter(checks.iter().map(|it| it.entry(&it.node))), terminal);
+            return Ok(());
+        }
+        let row = |it: Check| {
+            let service = if it.service_id.is_empty() { "(all)".to_owned() } else { it.service_id };
+            vec![it.node, service, it.notes]
+        };
+        terminal.table(&["Node", "Service", "Reason"], checks.into_iter().map(row));
+        Ok(())
+    }
+}
+
+impl Check {
+    fn entry(&self, node: &str) -> Value {
+        json!({ "Node": node, "ServiceID": self.service_id, "Reason": self.notes })
     }
 }
 
@@ -111,17 +203,15 @@ fn list(client: &Client, format: &Format, terminal: &mut Terminal<'_>) -> Result
     let mut entries = Vec::new();
     for check in checks.values() {
         let reason = one_line(&check.notes);
-        let text = if check.id == "_node_maintenance" {
+        let text = if check.id == NODE_MAINTENANCE {
             format!("Node:\n  Name:   {name}\n  Reason: {reason}\n")
-        } else if check.id.starts_with("_service_maintenance:") {
+        } else if check.id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
             format!("Service:\n  ID:     {}\n  Reason: {reason}\n", one_line(&check.service_id))
         } else {
             continue;
         };
         if format.is_json() {
-            entries.push(
-                json!({ "Node": name, "ServiceID": check.service_id, "Reason": check.notes }),
-            );
+            entries.push(check.entry(name));
         } else {
             terminal.line(text);
         }

@@ -1,6 +1,7 @@
 //! `tribune services`, and its commands that register and deregister with the local agent.
 
 mod status;
+pub(super) mod whereabouts;
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use tribune_base::hcl::Format;
 use tribune_base::text::is_dns_label;
 
 use super::assignment;
-use super::client::Client;
+use super::client::{Client, Reply};
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
 use crate::config;
@@ -133,12 +134,15 @@ impl Register {
     }
 }
 
-/// Deregister services with the local agent
+/// Deregister services with the local agent, or on another node
 #[derive(Args, Debug)]
 pub(crate) struct Deregister {
     /// The id of the service.
     #[arg(long, value_name = "string")]
     id: Option<String>,
+    /// The node of the service. If no agent runs there, it is removed from the catalog. [default: this agent's]
+    #[arg(long, value_name = "name")]
+    node: Option<String>,
     #[command(flatten)]
     target: Target,
     #[arg(value_name = "FILE")]
@@ -164,14 +168,67 @@ impl Deregister {
         for service in services {
             let name = text(&service, "name");
             let id = Some(text(&service, "id")).filter(|it| !it.is_empty()).unwrap_or(name);
-            let path = format!("/v1/agent/service/deregister/{id}");
-            let deregistered = client.put(&path, &[], "").and_then(|it| it.ok());
+            if let Some(node) = &self.node {
+                deregister_on(&client, node, id, terminal)?;
+                continue;
+            }
+            let known = client.get(&format!("/v1/agent/service/{id}"), &[]);
+            let deregistered = client.put(&deregistration(id), &[], "").and_then(Reply::ok);
             // The original writes `registering` here too, and programs compare the text.
             deregistered.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
             terminal.line(format!("Deregistered service: {id}"));
+            if known.is_ok_and(|it| it.status == 404) {
+                terminal.note(format!("Warning: nothing was deregistered. This agent has no service with the id {id:?}."));
+                terminal.hint(whereabouts::hint(&client, id, "id"));
+            }
         }
         Ok(())
     }
+}
+
+fn deregistration(id: &str) -> String {
+    format!("/v1/agent/service/deregister/{id}")
+}
+
+/// Deregisters an instance at the agent of its node, or else in the catalog.
+fn deregister_on(
+    client: &Client,
+    node: &str,
+    id: &str,
+    terminal: &mut Terminal<'_>,
+) -> Result<(), Failure> {
+    let failed = |error| format!("Error deregistering service {id:?} on {node:?}: {error}");
+    if node.is_empty() {
+        return Err(Failure::new("Error: -node is empty"));
+    }
+    let listed =
+        client.get(&format!("/v1/catalog/node/{node}"), &[]).and_then(Reply::ok).map_err(failed)?;
+    let is_hidden = terminal.hints.for_result().is_some();
+    let listed: Value = listed.json().map_err(failed)?;
+    let is_listed = listed["Services"].get(id).is_some();
+    // The agent may have an instance that the servers refuse.
+    let at_agent = client.put(&deregistration(id), &[("agent", node)], "").map_err(failed)?;
+    let has_agent = at_agent.status != 404;
+    if has_agent {
+        at_agent.ok().map_err(failed)?;
+    }
+    if !is_listed && !is_hidden {
+        let message = format!("Error: the catalog has no service with the id {id:?} on {node:?}");
+        client.api.hints().explain(&message, &whereabouts::hint(client, id, "id"));
+        return Err(message.into());
+    }
+    if !has_agent {
+        let row = json!({ "Node": node, "ServiceID": id }).to_string();
+        client.put("/v1/catalog/deregister", &[], row).and_then(Reply::ok).map_err(failed)?;
+        terminal.note(
+            "No agent runs on that node. If one returns with this service, it registers it again.",
+        );
+    }
+    terminal.item(format!("Deregistered service: {id}"));
+    if !is_listed {
+        terminal.note("Warning: this token sees no such instance in the catalog, so there may have been none.");
+    }
+    Ok(())
 }
 
 /// Reads the services that the files define, in the order of the files.

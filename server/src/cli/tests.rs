@@ -340,8 +340,9 @@ fn kv_put_writes_values_and_reports_unmet_conditions() {
 fn kv_delete_removes_keys_and_prefixes() {
     let delete =
         |answers, args: &[&str]| Agent::new(answers).run(&[&["kv", "delete"], args].concat());
-    let gone = printed("Success! Deleted key: nope");
-    assert_eq!(delete(&[("DELETE /v1/kv/nope", 200, "true")], &["nope"]), gone);
+    // A lookup that fails says nothing about the key.
+    let requests = &[("GET /v1/kv/a", 429, "Busy"), ("DELETE /v1/kv/a", 200, "true")];
+    assert_eq!(delete(requests, &["a"]), printed("Success! Deleted key: a"));
     let requests =
         &[("GET /v1/kv/a/?keys=", 429, "Busy"), ("DELETE /v1/kv/a/?recurse=", 200, "true")];
     let err =
@@ -467,14 +468,16 @@ fn services_are_registered_and_deregistered() {
         "lan=1.1.1.1:81",
     ];
     assert_eq!(agent.run(&args), printed("Registered service: web"));
-    let agent = Agent::new(&[("PUT /v1/agent/service/deregister/web", 200, "")]);
+    let agent = Agent::new(&[
+        ("GET /v1/agent/service/web", 200, "{}"),
+        ("PUT /v1/agent/service/deregister/web", 200, ""),
+    ]);
     let want = printed("Deregistered service: web");
     assert_eq!(agent.run(&["services", "deregister", "-id=web"]), want);
-    let agent = Agent::new(&[(
-        "PUT /v1/agent/service/deregister/nope",
-        500,
-        "Unknown service {\"nope\" {}}",
-    )]);
+    let agent = Agent::new(&[
+        ("GET /v1/agent/service/nope", 404, ""),
+        ("PUT /v1/agent/service/deregister/nope", 500, "Unknown service {\"nope\" {}}"),
+    ]);
     let want = "Error registering service \"\": Unexpected response code: 500 \
                 (Unknown service {\"nope\" {}})";
     assert_eq!(agent.run(&["services", "deregister", "-id=nope"]), failed(want));
@@ -483,15 +486,23 @@ fn services_are_registered_and_deregistered() {
 #[test]
 fn maint_changes_and_lists_maintenance_mode() {
     let maint = |answers, args: &[&str]| Agent::new(answers).run(&[&["maint"], args].concat());
-    let request = &[("PUT /v1/agent/maintenance?enable=true&reason=r", 200, "")];
+    const OF_NODE: &str = "GET /v1/agent/checks?filter=CheckID%20%3D%3D%20%22_node_maintenance%22";
+    let request =
+        &[(OF_NODE, 200, "{}"), ("PUT /v1/agent/maintenance?enable=true&reason=r", 200, "")];
     assert_eq!(
         maint(request, &["-enable", "-reason=r"]),
         printed("Node maintenance is now enabled")
     );
-    let request = &[("PUT /v1/agent/maintenance?enable=false", 200, "")];
+    let request = &[(OF_NODE, 429, "Busy"), ("PUT /v1/agent/maintenance?enable=false", 200, "")];
     assert_eq!(maint(request, &["-disable"]), printed("Node maintenance is now disabled"));
-    let request =
-        &[("PUT /v1/agent/service/maintenance/none?enable=true&reason=", 500, "Unknown service")];
+    let request = &[
+        (
+            "GET /v1/agent/checks?filter=CheckID%20%3D%3D%20%22_service_maintenance%3Anone%22",
+            200,
+            "{}",
+        ),
+        ("PUT /v1/agent/service/maintenance/none?enable=true&reason=", 500, "Unknown service"),
+    ];
     let want =
         "Error enabling service maintenance: Unexpected response code: 500 (Unknown service)";
     assert_eq!(maint(request, &["-enable", "-service=none"]), failed(want));

@@ -8,7 +8,7 @@ use clap::Args;
 
 use self::tree::Tree;
 use super::put::MISSING_INDEX;
-use super::{key, path};
+use super::{filled_folder, key, path};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -88,11 +88,21 @@ impl Delete {
         }
         let index = self.modify_index.to_string();
         let cas = self.cas.then_some(("cas", index.as_str()));
+        // With -cas, the caller has just read the key.
+        let is_absent = !self.cas && client.get(&path(key), &[]).is_ok_and(|it| it.status == 404);
         let deleted = client.delete(&path(key), cas.as_slice()).and_then(Reply::applied);
         if !deleted.map_err(|it| failed(&it))? && self.cas {
             return Err(failed(&"CAS failed"));
         }
         terminal.line(format!("Success! Deleted key: {key}"));
+        if is_absent {
+            terminal.note("Warning: nothing was deleted. No key has this name.");
+        }
+        if (is_absent || key.ends_with('/'))
+            && let Some(folder) = filled_folder(client, key)
+        {
+            terminal.hint(format!("The keys in the folder {folder} stay. -recurse deletes them."));
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Pair, history, key, read};
+use super::{Pair, filled_folder, history, key, read};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::format::{Format, print_json};
 use crate::cli::table;
@@ -74,7 +74,19 @@ impl Get {
         let reply = reply.map_err(|error| failed(error.to_string()))?;
         let pairs: Vec<Pair> = found(reply).map_err(failed)?;
         match pairs.as_slice() {
-            [] if !self.recurse => return Err(format!("Error! No key exists at: {key}").into()),
+            [] if !self.recurse => {
+                let message = format!("Error! No key exists at: {key}");
+                // A script that waits for a key gets no second request.
+                if (key.ends_with('/') || terminal.tty.is_err)
+                    && let Some(folder) = filled_folder(&client, key)
+                {
+                    let hint = format!(
+                        "{folder} is a folder. -keys lists it, and -recurse prints its values."
+                    );
+                    client.api.hints().explain(&message, &hint);
+                }
+                return Err(message.into());
+            }
             [pair] if !self.recurse && self.format.is_json() => print_json(pair, terminal),
             pairs if self.format.is_json() => print_json(&pairs, terminal),
             [pair] if !self.recurse && !self.detailed => {

@@ -62,6 +62,9 @@ impl Import {
             Ok::<_, String>((key, Row { value, flags, index: 0, is_edited: false }))
         };
         let rows = entries.into_iter().map(decoded).collect::<Result<Vec<_>, _>>()?;
+        if rows.is_empty() {
+            terminal.note("Warning: nothing was imported. The list has no keys.");
+        }
         if 1 < rows.len() && write_together(&client, &rows, terminal)? {
             rows.iter().for_each(|it| terminal.item(format!("Imported: {}", it.0)));
             return Ok(());

@@ -79,6 +79,13 @@ fn read(client: &Client, key: &str, query: &[(&str, &str)]) -> Result<Reply, Req
     if is_missed { client.get(&path(&clean), query) } else { Ok(reply) }
 }
 
+/// The folder with this name, if it has keys.
+fn filled_folder(client: &Client, name: &str) -> Option<String> {
+    let folder = format!("{}/", name.trim_end_matches('/'));
+    let reply = client.get(&path(&folder), &[("keys", ""), ("limit", "1")]);
+    reply.is_ok_and(|it| it.status == 200).then_some(folder)
+}
+
 /// The folder with this name, as a prefix. An empty segment often comes from a variable that is not set.
 fn folder(name: &str) -> Result<String, String> {
     let inner = key(name);

@@ -90,6 +90,9 @@ impl SetConfig {
             return Err(Failure::new(message));
         }
         terminal.line("Configuration updated!");
+        if self.changes().next().is_none() {
+            terminal.note("Warning: nothing was changed. Name a setting with its flag.");
+        }
         Ok(())
     }
 

@@ -49,7 +49,10 @@ fn the_keyring_is_listed_and_changed() {
     let want = printed("==> Changing primary gossip encryption key...");
     assert_eq!(keyring(request, &["-use=a="]), want);
     const NO: &str = "1 error occurred:\n\t* n1: Removing the primary key is not allowed\n\n";
-    let request = &[("DELETE /v1/operator/keyring {\"Key\":\"a=\"}", 500, NO)];
+    let request = &[
+        ("GET /v1/operator/keyring?local-only=true", 200, POOLS),
+        ("DELETE /v1/operator/keyring {\"Key\":\"a=\"}", 500, NO),
+    ];
     let want = Outcome {
         code: ExitCode::FAILURE,
         out: "==> Removing gossip encryption key...\n".to_owned(),
@@ -82,14 +85,22 @@ fn join_tries_all_addresses_and_reports_each_failure() {
 #[test]
 fn force_leave_removes_a_member() {
     let success = || Outcome { code: ExitCode::SUCCESS, out: String::new(), err: String::new() };
-    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 200, "")]);
+    const LOOKUP: (&str, u16, &str) = (
+        "GET /v1/agent/members?filter=Name%20%3D%3D%20%22n%22",
+        200,
+        r#"[{"Name":"n","Status":4}]"#,
+    );
+    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n", 200, "")]);
     assert_eq!(agent.run(&["force-leave", "n"]), success());
-    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n?prune=1", 200, "")]);
+    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n?prune=1", 200, "")]);
     assert_eq!(agent.run(&["force-leave", "-prune", "n"]), success());
     const UNKNOWN: &str = "agent: No node found with name 'n'";
-    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n.dc2?wan=1", 200, "")]);
+    let agent = Agent::new(&[
+        ("GET /v1/agent/members?filter=Name%20%3D%3D%20%22n.dc2%22&wan=1", 403, ""),
+        ("PUT /v1/agent/force-leave/n.dc2?wan=1", 200, ""),
+    ]);
     assert_eq!(agent.run(&["force-leave", "-wan", "n.dc2"]), success());
-    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 500, UNKNOWN)]);
+    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n", 500, UNKNOWN)]);
     let want = "Error force leaving: Unexpected response code: 500 \
                 (agent: No node found with name 'n')";
     assert_eq!(agent.run(&["force-leave", "n"]), failed(want));

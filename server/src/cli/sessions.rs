@@ -40,7 +40,7 @@ impl Sessions {
         let path = self
             .node
             .as_ref()
-            .map_or("/v1/session/list".to_owned(), |it| format!("/v1/session/node/{it}"));
+            .map_or_else(|| "/v1/session/list".to_owned(), |it| format!("/v1/session/node/{it}"));
         let reply = open(&self.target, terminal)?.get(&path, &[]).and_then(Reply::json::<Value>);
         let sessions = reply.map_err(|error| format!("Error listing the sessions: {error}"))?;
         self.format.print(terminal, sessions, |sessions, terminal| {

@@ -70,9 +70,10 @@ impl Status {
             )));
         }
         let client = open(&self.target, terminal).map_err(unknown)?;
-        let answer = self.fetch(&client).map_err(|error| match error {
-            RequestError::Status { status: 404, .. } => unknown(TOO_OLD.to_owned()),
-            _ => unknown(format!("Error requesting the status: {error}")),
+        let answer = self.fetch(&client).map_err(|error| {
+            let is_too_old = matches!(error, RequestError::Status { status: 404, .. });
+            let cause = if is_too_old { TOO_OLD.to_owned() } else { error.to_string() };
+            unknown(format!("Error requesting the status: {cause}"))
         })?;
         let summary = Summary::deserialize(&answer)
             .map_err(|it| unknown(format!("Unexpected response: {it}")))?;
@@ -139,8 +140,11 @@ impl Status {
         if !summary.keys.is_empty() {
             terminal.line("\nLatest changes of keys");
             let row = |it: &ChangedKey| {
-                let time =
-                    it.time.as_deref().and_then(age).map_or("earlier".to_owned(), |it| it + " ago");
+                let time = it
+                    .time
+                    .as_deref()
+                    .and_then(age)
+                    .map_or_else(|| "earlier".to_owned(), |it| it + " ago");
                 vec![
                     format!("  {time}"),
                     (if it.deleted { "deleted" } else { "written" }).to_owned(),
@@ -186,4 +190,5 @@ const INDENT: usize = 10;
 /// With these, the status fits on a screen.
 const PROBLEMS_MAX: usize = 5;
 
-const TOO_OLD: &str = "Error requesting the status: this agent or the leader runs a release up to 0.3.0. Use `tribune operator diagnose`.";
+const TOO_OLD: &str =
+    "this agent or the leader runs a release up to 0.3.0. Use `tribune operator diagnose`.";

@@ -76,6 +76,8 @@ impl Scenario {
 
     /// Like [`parse`](Self::parse). With `size`, each datacenter has that size.
     pub(crate) fn parse_resized(text: &str, size: Option<Size>) -> Result<Self, Mistake> {
+        // Otherwise a comment would hide the rest of a file whose lines end with carriage returns alone.
+        let text = &text.replace("\r\n", "\n").replace('\r', "\n");
         let value = hcl::parse(text, Format::Hcl).map_err(|it| Mistake::of_file(it.to_string()))?;
         let outline = Outline::new(text);
         if let Some(Replaced { path, lines }) = outline.replaced(|_| Nesting::Element).first() {

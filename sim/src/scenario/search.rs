@@ -185,7 +185,7 @@ impl WorstCase {
                 match all.iter_mut().find(|it| it.0.id == invariant.id) {
                     None => all.push(own),
                     Some(known) if known.0.violation.is_none() && invariant.violation.is_some() => {
-                        *known = own
+                        *known = own;
                     }
                     Some(_) => {}
                 }

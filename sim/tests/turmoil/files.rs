@@ -21,7 +21,8 @@ expect "app" { failed_at_most = "1s" }
 
 fn run(scenario: &Scenario, seed: u64) -> Report {
     let timeline = Timeline::draw(scenario, seed);
-    scenario::run(Rc::new(scenario.clone()), timeline, &Tap::default(), &mut |_| {}).unwrap().0
+    let run = scenario::run(Rc::new(scenario.clone()), timeline, &Tap::default(), &mut |_| {});
+    run.expect("the cluster starts").0
 }
 
 #[test]

@@ -142,6 +142,7 @@ impl Service<'_> {
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
         let title =
             html! { (self.counts.of_service().symbol()) (self.name) (self.counts.service_label()) };
+        let nowhere = Placement::default();
         let columns = Columns {
             has_zones: placements.iter().any(|it| !it.zone.is_empty()),
             has_weights: placements.iter().any(|it| it.weight.is_some()),
@@ -170,7 +171,7 @@ impl Service<'_> {
                     }
                 }
                 @for (n, instance) in self.instances.iter().enumerate() {
-                    (self.row(instance, columns, placements.get(n).unwrap_or(&Placement::default())))
+                    (self.row(instance, columns, placements.get(n).unwrap_or(&nowhere)))
                 }
             }
             (self.frame.selection(&ACTIONS, &[self.name]))

@@ -219,7 +219,7 @@ impl<N: Net> Program<N> {
             Action::Lookup(_) | Action::Read(_) if self.client.watches => self.watch().await,
             Action::Lookup(_) | Action::Query(_) | Action::Read(_) => self.clone().poll().await,
         }
-        pending().await
+        pending::<()>().await;
     }
 
     async fn until_power_is(&self, is_on: bool) {

@@ -144,7 +144,12 @@ impl Report {
                 match row.periods.iter_mut().rfind(|it| it.kind == *kind) {
                     Some(last) if begin < last.end + GAP_MAX => last.end = end,
                     _ => {
-                        row.periods.push(Period { kind: *kind, begin, end, detail: detail.clone() })
+                        row.periods.push(Period {
+                            kind: *kind,
+                            begin,
+                            end,
+                            detail: detail.clone(),
+                        });
                     }
                 }
             }

@@ -47,7 +47,9 @@ impl<'a> Quorum<'a> {
         for health in &sources.servers.servers {
             let (server, is_healthy) = (&health.server, sources.is_healthy(health));
             let name = server.name.as_deref().unwrap_or(&server.address);
-            this.leader = this.leader.or(server.leader.then_some(name));
+            if server.leader {
+                this.leader = Some(name);
+            }
             this.servers.push(name);
             this.unhealthy.extend((!is_healthy).then_some(name));
             this.voters += usize::from(server.voter);
@@ -142,7 +144,10 @@ impl Status<'_> {
         let Some(record) = self.backup() else { return "none is known".to_owned() };
         let (age, size) = (period(record.age(self.sources.now)), bytes(record.size as usize));
         match &record.path {
-            Some(path) => format!("{age} ago, {size}, {path} on {}", record.server),
+            Some(path) => {
+                let directory = path.rsplit_once('/').map_or("", |it| it.0);
+                format!("{age} ago, {size}, in {directory}/ on {}", record.server)
+            }
             None => format!("{age} ago, {size}, downloaded from {}", record.server),
         }
     }

@@ -389,7 +389,9 @@ impl Pool {
         let mut packet = Vec::with_capacity(capacity);
         codec::begin(&mut packet, &self.config.pool);
         self.identities.cluster.inspect(|it| codec::put_cluster(&mut packet, *it));
-        messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
+        for message in messages {
+            cbor::encode_to(&mut packet, message);
+        }
         packet
     }
 

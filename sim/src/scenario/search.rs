@@ -32,7 +32,8 @@ impl WorstCase {
     /// As [`run`](super::run).
     pub fn search(
         scenario: &Scenario,
-        (first, seeds): (u64, u64),
+        first: u64,
+        seeds: u64,
         threads: usize,
         progress: impl Fn(),
     ) -> Result<Self, Mistake> {

@@ -56,7 +56,7 @@ fn the_worst_case_is_the_seed_with_the_longest_outage() {
     let expectation = |report: &Report| report.json(&scenario)["Expectations"][0].clone();
     let all = (0..6).map(|seed| expectation(&run(&scenario, seed)));
     let longest = all.rev().max_by_key(|it| (it["Longest"].as_f64().unwrap() * 1e3) as u64);
-    let found = WorstCase::search(&scenario, (0, 6), 2, || {}).unwrap();
+    let found = WorstCase::search(&scenario, 0, 6, 2, || {}).unwrap();
     assert_eq!(Some(expectation(found.worst(&scenario))), longest);
     assert!(!found.has_passed(&scenario));
 }

@@ -80,7 +80,7 @@ impl Arguments {
         if let Some(seeds) = self.seeds {
             let (bar, seeds) = (bar(seeds), seeds.min(u64::MAX - seed));
             worst_case =
-                Some(WorstCase::search(&scenario, (seed, seeds), processors(), || bar.inc(1))?);
+                Some(WorstCase::search(&scenario, seed, seeds, processors(), || bar.inc(1))?);
         }
         let seed = worst_case.as_ref().map_or(seed, |it| it.worst(&scenario).timeline.seed);
         let (report, run) = run_seed(&scenario, seed, html.is_some())?;

@@ -135,7 +135,7 @@ fn report() -> Reply {
         flush: Some(Duration::from_millis(2)),
         findings: vec![Finding { severity: Severity::Warning, kind, subject, problem, advice }],
         last: None,
-        backup: None,
+        backups: None,
     });
     Reply::Response(Box::new(Response { body, ..Response::empty(200) }))
 }

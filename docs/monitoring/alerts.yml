@@ -119,12 +119,12 @@ groups:
           summary: "Scheduled backups on {{ $labels.subject }} fail."
       - alert: TribuneBackupOld
         expr: |
-          min by (datacenter) (consul_backup_age) > 2 * max by (datacenter) (consul_backup_interval)
+          min by (datacenter, kind) (consul_backup_age) > 2 * max by (datacenter, kind) (consul_backup_interval)
             or min by (datacenter) (consul_backup_age) > 26 * 3600 unless on (datacenter) consul_backup_interval
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The newest backup is {{ $value | humanizeDuration }} old."
+          summary: "The newest backup {{ $labels.kind }} is {{ $value | humanizeDuration }} old."
       - alert: TribuneNoBackup
         expr: max by (datacenter) (consul_raft_term) unless on (datacenter) consul_backup_age
         for: 26h

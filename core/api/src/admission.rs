@@ -57,7 +57,18 @@ impl HttpAdmission {
     #[allow(clippy::result_large_err)] // The caller sends the response at once.
     #[inline]
     pub fn locate<'a>(&self, path: &'a str) -> Result<Cow<'a, str>, Response> {
-        endpoint::locate(self.ui.as_deref(), path)
+        let path = endpoint::locate(self.ui.as_deref(), path)?;
+        // The first page has the data of many endpoints, and a block of one must not close the web interface.
+        if !self.blocked.is_empty()
+            && let Some(redirect) = crate::ui::instead_of_status(&path)
+            && endpoint::is_blocked(
+                &Request::new(Method::Get, &path, "", bytes::Bytes::new()),
+                &self.blocked,
+            )
+        {
+            return Err(redirect);
+        }
+        Ok(path)
     }
 
     /// Checks whether the client may make this request.
@@ -201,6 +212,9 @@ mod tests {
         assert_eq!(ask("/ui/dc1/services/web"), Err(Error::Blocked));
         assert_eq!(ask("/v1/dns/service/web"), Err(Error::Blocked));
         assert_eq!(ask("/ui/dc1/assets/ui.css"), Ok(()));
+        assert_eq!(ask("/v1/operator/status"), Err(Error::Blocked));
+        let with_ui = HttpAdmission { ui: Some("/ui/".into()), ..admission.clone() };
+        assert_eq!(with_ui.locate("/ui/dc1/status").unwrap_err().headers[0].1, "../dc1/services");
 
         let admission = HttpAdmission { blocked: vec!["/v1/operator/".to_owned()], ..admission };
         let ask = |query| {

@@ -53,8 +53,8 @@ impl Observer {
     /// Replaces the diagnosis that metrics and the web interface show.
     pub fn publish(&self, diagnosis: Diagnosis) {
         let mut observed = self.lock();
-        let backup = observed.journal.newest_backup();
-        observed.diagnosis = Arc::new(Diagnosis { backup, ..diagnosis });
+        let backups = observed.journal.newest_backups();
+        observed.diagnosis = Arc::new(Diagnosis { backups, ..diagnosis });
     }
 
     /// This server has completed a backup, or has found one in its directory.
@@ -62,7 +62,7 @@ impl Observer {
     pub fn on_backup_known(&self, now: WallTime, record: BackupRecord) {
         let observed = &mut *self.lock();
         observed.journal.on_backup_known(now, record);
-        Arc::make_mut(&mut observed.diagnosis).backup = observed.journal.newest_backup();
+        Arc::make_mut(&mut observed.diagnosis).backups = observed.journal.newest_backups();
     }
 
     /// This server takes backups at this interval while it leads.

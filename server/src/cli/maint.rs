@@ -9,7 +9,7 @@ use tribune_state::catalog::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 use super::client::{Client, Reply, RequestError};
 use super::format::{Format, print_json};
-use super::service::whereabouts;
+use super::service::unknown_id;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use crate::text::one_line;
@@ -113,13 +113,14 @@ impl Maint {
             (format!("/v1/agent/service/maintenance/{service}"), "service")
         };
         let was_enabled = self.is_enabled(client);
+        terminal.hints.clear();
         if let Err(error) = client.put(&path, &query, "").and_then(Reply::ok) {
             let message = format!("Error {verb} {what} maintenance: {error}");
             if matches!(error, RequestError::Status { status: 404, .. }) {
                 let hint = match &**service {
                     "" => "`tribune members` lists the agents. Maintenance needs one that runs."
                         .to_owned(),
-                    id => whereabouts::hint(client, id, "service"),
+                    id => unknown_id::hint(client, id, "service"),
                 };
                 client.api.hints().explain(&message, &hint);
             }

@@ -1,7 +1,7 @@
 //! `tribune services`, and its commands that register and deregister with the local agent.
 
 mod status;
-pub(super) mod whereabouts;
+pub(super) mod unknown_id;
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use tribune_base::hcl::Format;
 use tribune_base::text::is_dns_label;
+use tribune_state::catalog::SERVERS_SERVICE;
 
 use super::assignment;
 use super::client::{Client, Reply};
@@ -178,8 +179,10 @@ impl Deregister {
             deregistered.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
             terminal.line(format!("Deregistered service: {id}"));
             if known.is_ok_and(|it| it.status == 404) {
-                terminal.note(format!("Warning: nothing was deregistered. This agent has no service with the id {id:?}."));
-                terminal.hint(whereabouts::hint(&client, id, "id"));
+                terminal.note(format!(
+                    "Warning: {id:?} was not deregistered. This agent has no service with this id."
+                ));
+                terminal.hint(unknown_id::hint(&client, id, "id"));
             }
         }
         Ok(())
@@ -201,6 +204,12 @@ fn deregister_on(
     if node.is_empty() {
         return Err(Failure::new("Error: -node is empty"));
     }
+    if id == SERVERS_SERVICE {
+        return Err(format!(
+            "Error: the leader registers {id} on each server. `tribune leave` removes a server"
+        )
+        .into());
+    }
     let listed =
         client.get(&format!("/v1/catalog/node/{node}"), &[]).and_then(Reply::ok).map_err(failed)?;
     let is_hidden = terminal.hints.for_result().is_some();
@@ -214,7 +223,7 @@ fn deregister_on(
     }
     if !is_listed && !is_hidden {
         let message = format!("Error: the catalog has no service with the id {id:?} on {node:?}");
-        client.api.hints().explain(&message, &whereabouts::hint(client, id, "id"));
+        client.api.hints().explain(&message, &unknown_id::hint(client, id, "id"));
         return Err(message.into());
     }
     if !has_agent {
@@ -226,7 +235,9 @@ fn deregister_on(
     }
     terminal.item(format!("Deregistered service: {id}"));
     if !is_listed {
-        terminal.note("Warning: this token sees no such instance in the catalog, so there may have been none.");
+        terminal.note(
+            "This token may not read the node, so it cannot tell whether the instance existed.",
+        );
     }
     Ok(())
 }

@@ -1,10 +1,14 @@
 //! `tribune status`
 
 use std::process::ExitCode;
+use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
+use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 use tribune_base::text::shell_word;
 use tribune_client::command::colour::Colour;
 
@@ -13,7 +17,7 @@ use super::config::open;
 use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
-use super::{age, counted, table};
+use super::{TOO_OLD, age, counted, table};
 
 /// Say whether all is well. Exits with 0 if it is, 1 for a warning, 2 if it is critical, and 3 if that is unknown
 #[derive(Args, Debug)]
@@ -91,13 +95,16 @@ impl Status {
 
     /// Asks the leader, or else any server, or else the agent.
     fn fetch(&self, client: &Client) -> Result<Value, RequestError> {
-        let ask =
-            |query: &[_]| client.get("/v1/operator/status", query).and_then(Reply::json::<Value>);
+        let ask = |query: &[_]| get(client, "/v1/operator/status", query);
         let is_outage =
             |error: &RequestError| matches!(error, RequestError::Status { status: 500.., .. });
         // A request for the leader would wait for an election.
-        let leader = client.get("/v1/status/leader", &[]).and_then(Reply::json::<String>);
-        if leader.is_ok_and(|it| !it.is_empty()) {
+        let has_leader = match get(client, "/v1/status/leader", &[]) {
+            Err(error) if !is_outage(&error) && !error.is_forbidden() => return Err(error),
+            // The endpoint may be blocked.
+            leader => leader.map_or_else(|it| it.is_forbidden(), |it| it != ""),
+        };
+        if has_leader {
             match ask(&[]) {
                 Err(error) if is_outage(&error) => {}
                 answer => return answer,
@@ -157,7 +164,9 @@ impl Status {
 
     /// The command with the details of a line.
     fn command(&self, Line { command, argument, .. }: &Line) -> String {
-        let mut text = format!("tribune {command}");
+        // An agent knows only the members of its own datacenter.
+        let is_local = self.target.datacenter.is_some() && command.starts_with("members");
+        let mut text = format!("tribune {}", if is_local { "catalog nodes" } else { command });
         text.extend(
             self.target.datacenter.as_deref().map(|it| format!(" -datacenter={}", shell_word(it))),
         );
@@ -168,9 +177,23 @@ impl Status {
     }
 }
 
+fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Value, RequestError> {
+    let request = client.api.request(&Method::GET, path, query, Bytes::new());
+    let Ok(reply) = client.runtime.block_on(async { timeout(WAIT_MAX, request).await }) else {
+        let reason = format!("no answer within {} s", WAIT_MAX.as_secs());
+        return Err(RequestError::Transport {
+            verb: "Get".to_owned(),
+            url: path.to_owned(),
+            reason,
+        });
+    };
+    reply.and_then(Reply::json)
+}
+
 /// The status if no server has given one. The agent's own diagnosis says why, if the token may read it.
 fn outage(client: &Client, error: &RequestError) -> Value {
-    let diagnosis = client.get("/v1/operator/diagnose", &[]).and_then(Reply::json::<Value>);
+    let diagnosis = get(client, "/v1/operator/diagnose", &[]);
+    client.api.hints().clear();
     let mut problems =
         diagnosis.ok().and_then(|it| it["Findings"].as_array().cloned()).unwrap_or_default();
     if problems.first().is_none_or(|it| it["Severity"] != "critical") {
@@ -181,7 +204,12 @@ fn outage(client: &Client, error: &RequestError) -> Value {
     for problem in &mut problems {
         (problem["Command"], problem["Argument"]) = (json!("operator diagnose"), json!(""));
     }
-    json!({ "Severity": "critical", "Headline": problems[0]["Problem"], "Complete": false, "Problems": problems })
+    json!({
+        "Datacenter": "", "Time": tribune_io::clock::wall().to_string(),
+        "Severity": "critical", "Headline": problems[0]["Problem"], "Complete": false,
+        "Problems": problems, "OmittedProblems": 0, "Facts": [],
+        "Servers": null, "Services": null, "Nodes": null, "Backup": null, "Quota": null, "Keys": [],
+    })
 }
 
 /// The width of the first column.
@@ -190,5 +218,5 @@ const INDENT: usize = 10;
 /// With these, the status fits on a screen.
 const PROBLEMS_MAX: usize = 5;
 
-const TOO_OLD: &str =
-    "this agent or the leader runs a release up to 0.3.0. Use `tribune operator diagnose`.";
+/// A frozen agent accepts connections and never answers. One that waits for a leader gives up sooner.
+const WAIT_MAX: Duration = Duration::from_secs(12);

@@ -54,11 +54,12 @@ const ABSENT: &[(&str, i32, &str)] = &[
     ("operator raft remove-peer -address=127.0.0.1:1", 1, "not found"),
     ("operator raft transfer-leader -id=none", 1, "not found"),
     ("operator resume-replication", 0, "out:A paused replication"),
-    ("services deregister -id=none", 0, "nothing was deregistered"),
+    ("services deregister -id=none", 0, "was not deregistered"),
     ("services deregister -id=web", 0, "-node=c1 -id=web-1"),
     ("services deregister -id=web-1", 0, "-node=c1 -id=web-1"),
     ("services deregister -node=c1 -id=web", 1, "-node=c1 -id=web-1"),
     ("services deregister -node=none -id=web-1", 1, "no service with the id"),
+    ("services deregister -node=n1 -id=consul", 1, "the leader registers"),
     ("snapshot restore none.snap", 1, "no such file"),
     ("sync remove -cluster=none", 1, "none"),
 ];

@@ -85,6 +85,11 @@ fn a_deployment_is_well_and_a_lasting_failure_is_not() {
     report(agent, "new-1", "fail");
     expect(agent, 2, "new is down: 1 of 1 instance fails, on c1: refused.");
     let listed = agent.run(&["services", "list", "-failing"]);
+    agent.run(&["maint", "-enable", "-service=new-1"]);
+    // The diagnosis has to forget the outage.
+    sleep(Duration::from_secs(15));
+    agent.run(&["maint", "-disable", "-service=new-1"]);
+    assert_eq!(status(agent).0, Some(1), "{}", status(agent).1);
     assert_eq!(
         Vec::from_iter(listed.lines().filter_map(|it| it.split(' ').next())),
         ["Service", "new", "web"]
@@ -122,6 +127,12 @@ fn a_dead_node_stands_once_with_all_that_it_explains() {
 
     all.client.run(&["services", "deregister", "-node=c2", "-id=sms"]);
     expect(&all.client, 1, "The node c2 has failed. Degraded: a, b, c.");
+    assert_eq!(
+        summary(&all.client)["Problems"][1]["Problem"],
+        "The service sms has lost all its instances."
+    );
+    all.client.signal("STOP");
+    assert_eq!(status(&all.client).0, Some(3));
 }
 
 #[test]
@@ -167,7 +178,7 @@ fn a_bad_release_and_stopped_backups_are_named() {
     let backups = place.spawn_at(agent, "snapshot agent -interval=1s", &[]);
     backups.expect("Saved and verified");
     drop(backups);
-    expect(agent, 1, "The backups have stopped");
+    expect(agent, 1, "The backups of the snapshot agent have stopped");
 
     agent.run(&["kv", "put", "shop/pool", "1"]);
     let line = "env -prefix=shop/ -report=shop -max-parallel=1 -min-healthy-time=1s -fall-back -exec-kill-signal=SIGTERM";

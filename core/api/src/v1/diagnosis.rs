@@ -52,9 +52,9 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// The servers that have answered, by name, with their [flush time](Report::flush).
     pub servers: BTreeMap<String, Option<Duration>>,
-    /// The newest backup. The process adds it when it publishes a diagnosis.
+    /// The newest backups, the newer one first. The process adds them when it publishes a diagnosis.
     #[doc(hidden)]
-    pub backup: Option<BackupRecord>,
+    pub backups: Vec<BackupRecord>,
 }
 
 /// A problem.
@@ -120,10 +120,10 @@ pub struct Report {
     #[doc(hidden)]
     #[n(7)]
     pub last: Option<LogId>,
-    /// The newest backup that it has heard of. Releases up to 0.3.0 do not report it.
+    /// The newest backups that it has heard of. Releases up to 0.3.0 do not report them.
     #[doc(hidden)]
     #[n(8)]
-    pub backup: Option<BackupRecord>,
+    pub backups: Option<Vec<BackupRecord>>,
 }
 
 impl Report {
@@ -134,7 +134,7 @@ impl Report {
         let advice =
             "Use a token of the cluster with operator:read, or run the diagnosis at a server.";
         let findings = vec![Severity::Notice.finding("withheld", &self.node, problem, advice)];
-        Self { flush: None, findings, backup: None, ..self }
+        Self { flush: None, findings, backups: None, ..self }
     }
 }
 

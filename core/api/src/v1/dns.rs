@@ -7,6 +7,7 @@ use tribune_base::time::WallTime;
 use tribune_base::{cbor, json};
 use tribune_state::catalog::{self, NODE_MAINTENANCE, SERF_HEALTH};
 use tribune_state::{Check, HealthInstance, Instance, Status, Topic, aggregate};
+use tribune_ui::{Counts, Health};
 
 use crate::ask::Ask;
 use crate::dns::{Config, Explanation, Omission};
@@ -306,16 +307,14 @@ impl<'a> Summary<'a> {
     /// `name` is in lower case.
     fn of(name: &'a str, rows: Vec<Row<'a>>) -> Self {
         let failing = rows.iter().filter(|it| it.check.is_some());
-        let is_usable = |it: &Row<'_>| matches!(it.status, Status::Passing | Status::Warning);
-        let is_failing = |it: &Row<'_>| {
-            let checks = &it.instance.checks;
-            it.status != Status::Maintenance
-                && checks.iter().any(|it| it.status != Status::Passing && !it.is_starting())
-        };
-        let health = match (rows.iter().any(is_failing), rows.iter().any(is_usable)) {
-            (true, false) => "down",
-            (true, true) => "degraded",
-            (false, _) => "ok",
+        let mut counts = Counts::default();
+        for row in &rows {
+            counts.add(ui::instance_health(&row.instance.checks), 1);
+        }
+        let health = match counts.of_service() {
+            Health::Critical => "down",
+            Health::Warning => "degraded",
+            Health::Passing | Health::Starting | Health::Maintenance => "ok",
         };
         Self {
             health,

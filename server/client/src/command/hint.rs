@@ -61,6 +61,13 @@ impl Hints {
         self.record(reason, Some(hint.to_owned()));
     }
 
+    /// Forgets the requests so far, which were only a command's own lookups.
+    #[doc(hidden)]
+    pub fn clear(&self) {
+        let mut inner = self.lock();
+        (inner.failure, inner.hidden) = (None, None);
+    }
+
     pub(super) fn set_has_token(&self, has_token: bool) {
         self.lock().has_token = has_token;
     }

@@ -7,7 +7,7 @@
 mod format;
 mod telemetry;
 
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, WallTime};
 
 use super::AgentCall;
 use super::measure::{Counter, Distribution, ProcessStats, Timer};
@@ -107,13 +107,13 @@ const METRICS: &[Metric] = &[
     ),
     Metric(
         "backup.age",
-        "Seconds since the newest backup that this server knows of.",
-        Gauge(|it| Some(it.backup()?.age(it.process.time).as_secs() as f64)),
+        "Seconds since the newest backup that this server knows of, by kind: `file` or `download`.",
+        Gauges(|it| it.of_backups(|record| Some(record.age(it.process.time)))),
     ),
     Metric(
         "backup.interval",
-        "Seconds between two backups, if they follow a schedule.",
-        Gauge(|it| Some(it.backup()?.interval?.as_secs() as f64)),
+        "Seconds between two backups of a kind, if they follow a schedule.",
+        Gauges(|it| it.of_backups(|record| record.interval)),
     ),
     Metric(
         "catalog.deregister",
@@ -462,8 +462,12 @@ impl Numbers<'_> {
         self.agent.server.as_ref()
     }
 
-    fn backup(&self) -> Option<&BackupRecord> {
-        self.server().and(self.process.diagnosis.backup.as_ref())
+    fn of_backups(&self, time: impl Fn(&BackupRecord) -> Option<Duration>) -> Vec<(Labels, f64)> {
+        let records = self.process.diagnosis.backups.iter().filter(|_| self.server().is_some());
+        let series = |it: &BackupRecord| {
+            Some((vec![("kind", it.kind().to_owned())], time(it)?.as_secs() as f64))
+        };
+        records.filter_map(series).collect()
     }
 
     fn certificate(&self) -> Option<&Certificate> {

@@ -1,12 +1,15 @@
 //! The newest backup of a datacenter.
 //!
 //! It is no part of the replicated state. Each server knows the files that it has saved and the downloads that it has
-//! served, and its report has the newest backup that it has heard of. So a record outlasts its server.
+//! served, and its report has the newest of each kind that it has heard of. So a record outlasts its server.
+
+use std::cmp::Reverse;
 
 use minicbor::{Decode, Encode};
 use tribune_base::time::{Duration, WallTime};
 
 use super::Journal;
+use crate::sort;
 
 /// A backup that was completed.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
@@ -30,6 +33,10 @@ pub struct BackupRecord {
 }
 
 impl BackupRecord {
+    pub(crate) const fn kind(&self) -> &'static str {
+        if self.path.is_some() { "file" } else { "download" }
+    }
+
     pub(crate) const fn age(&self, now: WallTime) -> Duration {
         Duration::from_millis(now.0.saturating_sub(self.time.0))
     }
@@ -42,11 +49,13 @@ impl BackupRecord {
 }
 
 impl Journal {
-    /// Keeps the newer of this backup and the known one. One from the future would hide all others.
+    /// Keeps the newer of this backup and the known one of its kind. One from the future would hide all others.
     #[doc(hidden)]
     pub fn on_backup_known(&mut self, now: WallTime, record: BackupRecord) {
-        let all = [record].into_iter().chain(self.newest_backup.take());
-        self.newest_backup = all.filter(|it| it.time <= now + SKEW_MAX).max_by_key(|it| it.time);
+        self.backups.push(record);
+        self.backups.retain(|it| it.time <= now + SKEW_MAX);
+        sort::by_key(&mut self.backups, |it| (it.kind(), Reverse(it.time)));
+        self.backups.dedup_by_key(|it| it.kind());
     }
 
     /// This server takes backups at this interval while it leads.
@@ -55,11 +64,18 @@ impl Journal {
         self.backup_interval = Some(interval);
     }
 
-    /// The newest backup. The own schedule says when the next is due, also after one by hand.
+    /// The newest file and the newest download, the newer one first. One schedule must not hide the end of the other.
     #[doc(hidden)]
-    pub fn newest_backup(&self) -> Option<BackupRecord> {
-        let record = self.newest_backup.clone()?;
-        Some(BackupRecord { interval: self.backup_interval.or(record.interval), ..record })
+    pub fn newest_backups(&self) -> Vec<BackupRecord> {
+        let mut all = self.backups.clone();
+        sort::by_key(&mut all, |it| Reverse(it.time));
+        match (all.iter().position(|it| it.path.is_some()), self.backup_interval) {
+            (Some(file), Some(interval)) => all[file].interval = Some(interval),
+            // The operator has replaced the servers' schedule by downloads.
+            (Some(1), None) => all.truncate(1),
+            (_, _) => {}
+        }
+        all
     }
 }
 
@@ -69,23 +85,28 @@ const DELAY_MAX: Duration = Duration::from_secs(30);
 const SKEW_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn the_newest_backup_stays_unless_it_is_from_the_future() {
-    let record = |minute: u64, interval| BackupRecord {
-        time: WallTime(minute * 60_000),
+fn each_schedule_is_overdue_by_its_own_newest_backup() {
+    let at = |minute: u64| WallTime(minute * 60_000);
+    let record = |minute, path: Option<&str>, hours: Option<u64>| BackupRecord {
+        time: at(minute),
         server: "n1".to_owned(),
-        path: None,
+        path: path.map(str::to_owned),
         size: minute,
-        interval,
+        interval: hours.map(Duration::from_hours),
     };
-    let (mut journal, hour) = (Journal::default(), Duration::from_hours(1));
+    let overdue = |journal: &Journal, minute| {
+        let all = journal.newest_backups();
+        Vec::from_iter(all.iter().filter(|it| it.is_overdue(at(minute))).map(|it| it.size))
+    };
+    let mut journal = Journal::default();
     for minute in [20, 900, 10] {
-        journal.on_backup_known(record(30, None).time, record(minute, None));
+        journal.on_backup_known(at(30), record(minute, None, Some(1)));
     }
-    assert_eq!(journal.newest_backup(), Some(record(20, None)));
-    let is_overdue = |journal: &Journal, minute| {
-        journal.newest_backup().is_some_and(|it| it.is_overdue(record(minute, None).time))
-    };
-    assert!(!is_overdue(&journal, 9_000));
-    journal.set_backup_interval(hour);
-    assert_eq!([140, 141].map(|it| is_overdue(&journal, it)), [false, true]);
+    journal.on_backup_known(at(100), record(100, Some("/a"), Some(1)));
+    assert_eq!([140, 141, 221].map(|it| overdue(&journal, it)), [vec![], vec![20], vec![100, 20]]);
+    // A backup by hand ends both, unless this server still has a schedule.
+    journal.on_backup_known(at(300), record(300, None, None));
+    assert_eq!(overdue(&journal, 900), [0; 0]);
+    journal.set_backup_interval(Duration::from_hours(5));
+    assert_eq!([700, 701].map(|it| overdue(&journal, it)), [vec![], vec![100]]);
 }

@@ -72,7 +72,7 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     findings.dedup_by(|a, b| a.is_same(b));
     findings.sort();
     let servers = all.reports().map(|it| (it.node.clone(), it.flush)).collect();
-    Diagnosis { node: own.node.clone(), findings, servers, backup: None }
+    Diagnosis { node: own.node.clone(), findings, servers, backups: Vec::new() }
 }
 
 /// A server that has taken the address of a stopped one answers for both, and must count only once.
@@ -89,11 +89,11 @@ fn without_repeated_reports(own: &Report, contacts: &[Contact]) -> Vec<Contact> 
 }
 
 impl Journal {
-    /// Keeps the newest backup and the closed ports for the next reports of `node`. A server cannot test its own ports.
+    /// Keeps the newest backups and the closed ports for the next reports of `node`. A server cannot test its own ports.
     pub fn on_contacts(&mut self, node: &str, contacts: &[Contact]) {
         for Contact { report, between: (_, now), .. } in contacts {
-            if let Some(record) = report.as_ref().and_then(|it| it.backup.clone()) {
-                self.on_backup_known(*now, record);
+            for record in report.iter().flat_map(|it| &it.backups).flatten() {
+                self.on_backup_known(*now, record.clone());
             }
         }
         let finding = |it: &Contact| {

@@ -19,7 +19,8 @@ pub struct Journal {
     pub(super) closed_ports: Vec<Finding>,
     /// Why the last scheduled backup has failed.
     pub(super) backup_error: Option<String>,
-    pub(super) newest_backup: Option<BackupRecord>,
+    /// The newest one of each kind.
+    pub(super) backups: Vec<BackupRecord>,
     /// That of this server's schedule.
     pub(super) backup_interval: Option<Duration>,
     /// When and why the issuer of each auth method has failed, unless a login has worked since. Names are in lower case.

@@ -67,7 +67,7 @@ impl Journal {
             flush: flushes.median().or_else(|| process.total.times(Timer::RaftPersist).median()),
             findings,
             last: server.map(|it| it.last),
-            backup: self.newest_backup.clone(),
+            backups: Some(self.backups.clone()),
         }
     }
 

@@ -280,7 +280,7 @@ pub(super) const RESTART_MAX: Duration = Duration::from_secs(10);
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
 /// After the removal of its failed instances, the lookups of a service have this time to reach a server.
-const SEEN_MEMORY: Duration = Duration::from_secs(30);
+pub(super) const SEEN_MEMORY: Duration = Duration::from_secs(30);
 
 /// For so long after a lookup, clients count as needing the service.
 const LOOKUP_MEMORY: Duration = Duration::from_secs(90);

@@ -13,7 +13,7 @@ mod facts;
 mod json;
 
 use tribune_acl::{Access, Resource};
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, WallTime};
 use tribune_state::Reader;
 use tribune_ui::{HaltedRollout, Links, Section, period};
 
@@ -21,6 +21,7 @@ use self::catalog::CatalogHealth;
 pub(crate) use self::facts::Fact;
 use self::facts::Quorum;
 use super::Severity::{Critical, Notice, Warning};
+use super::services::SEEN_MEMORY;
 use super::{BackupRecord, Diagnosis, Finding, Severity, list};
 use crate::plan::Context;
 use crate::sort;
@@ -70,6 +71,7 @@ pub(crate) enum Details {
     Rollout { application: String, folder: String },
     Backup,
     Usage,
+    Token,
 }
 
 impl<'a> Status<'a> {
@@ -86,6 +88,7 @@ impl<'a> Status<'a> {
         this.add_outage();
         this.add_rollouts();
         this.problems.extend(of_catalog);
+        this.add_services_without_instances();
         if sources.is_operator() {
             this.add_unhealthy_servers();
             this.add_overdue_backup();
@@ -120,24 +123,49 @@ impl<'a> Status<'a> {
         let permissions = self.sources.rows.permissions();
         for finding in &self.sources.diagnosis.findings {
             let Finding { kind, subject, .. } = finding;
-            if finding.is_about_service() {
-                let is_visible =
-                    Access::Read <= permissions.access(Resource::Service, subject.as_bytes());
-                if is_visible && !subject.is_empty() && !self.catalog.explains(subject) {
-                    let finding =
-                        Finding { severity: Critical, ..finding.clone().shown_to(permissions) };
-                    self.add(finding, Details::Service(subject.clone()));
-                }
-                continue;
-            }
             let is_repeated = kind == "clients_failed" && self.sources.may_read_all(Resource::Node)
                 || kind == "server_down" && self.catalog.failed_nodes.contains(subject);
             // The diagnosis may be older than the last election.
             let is_over = finding.is_outage() && self.quorum.leader.is_some();
-            if self.sources.is_operator() && !is_repeated && !is_over {
+            if self.sources.is_operator() && !finding.is_about_service() && !is_repeated && !is_over
+            {
                 self.add(finding.clone().shown_to(permissions), Details::Diagnosis);
             }
         }
+    }
+
+    /// Only the diagnosis knows that clients still look up a service which the catalog no longer has.
+    fn add_services_without_instances(&mut self) {
+        let Sources { rows, now, diagnosis, .. } = self.sources;
+        let (mut names, mut is_needed) = (Vec::new(), false);
+        for Finding { subject, .. } in diagnosis.findings.iter().filter(|it| it.is_about_service())
+        {
+            let is_gone = rows.snapshot().all().statuses(subject).next().is_none();
+            if let Some(last) = rows.service_history(subject).last().filter(|_| is_gone) {
+                names.push(subject);
+                // Without lookups, the finding would have ended by now.
+                is_needed |= last.at + SEEN_MEMORY + DIAGNOSIS_DELAY_MAX < now;
+            }
+        }
+        let problem = match names[..] {
+            [] => return,
+            [name] => format!("The service {name} has lost all its instances."),
+            _ => format!("These services have lost all their instances: {}.", list(&names)),
+        };
+        let (severity, advice) = match is_needed {
+            true => (
+                Critical,
+                "Clients still look them up. Start the instances, or stop those clients.",
+            ),
+            false => {
+                (Warning, "If you have removed them on purpose, this warning ends within a minute.")
+            }
+        };
+        let subject = if let [name] = names[..] { name.as_str() } else { "" };
+        self.add(
+            severity.finding("service_down", subject, problem, advice),
+            Details::Service(names[0].clone()),
+        );
     }
 
     /// A diagnosis takes some seconds to notice that there is no leader, and only operators see it.
@@ -191,17 +219,22 @@ impl<'a> Status<'a> {
     fn add_overdue_backup(&mut self) {
         let (now, has_cause) =
             (self.sources.now, |it: &Problem| it.finding.kind == "backup_failed");
-        let Some(record) = self.backup().filter(|it| it.is_overdue(now)) else { return };
-        if self.problems.iter().any(has_cause) {
-            return;
-        }
+        let is_explained =
+            |it: &BackupRecord| it.path.is_some() && self.problems.iter().any(has_cause);
+        let mut all = self.sources.diagnosis.backups.iter();
+        let Some(record) = all.find(|it| it.is_overdue(now) && !is_explained(it)) else { return };
         let (age, interval) =
             (period(record.age(now)), period(record.interval.unwrap_or_default()));
+        let (source, advice) = match record.path {
+            Some(_) => ("the servers", "Check that each server has the block backup."),
+            None => ("the snapshot agent", "Start it again."),
+        };
         let problem = format!(
-            "The backups have stopped: the last one is {age} old, and one is due every {interval}."
+            "The backups of {source} have stopped: the last one is {age} old, and one is due every {interval}."
         );
-        let advice = "Check that `tribune snapshot agent` runs, or that each server has the block backup. \
-                      If you have ended them on purpose, `tribune snapshot save` ends this warning.";
+        let advice = &format!(
+            "{advice} If you have ended them on purpose, `tribune snapshot save` ends this warning."
+        );
         self.add(Warning.finding("backup_overdue", "", problem, advice), Details::Backup);
     }
 
@@ -210,7 +243,7 @@ impl<'a> Status<'a> {
     }
 
     fn backup(&self) -> Option<&'a BackupRecord> {
-        self.sources.diagnosis.backup.as_ref().filter(|_| self.sources.is_operator())
+        self.sources.diagnosis.backups.first().filter(|_| self.sources.is_operator())
     }
 }
 
@@ -246,6 +279,7 @@ impl Details {
             Self::Rollout { application, .. } => ("delivery status", application),
             Self::Backup => ("snapshot save", "FILE"),
             Self::Usage => ("operator usage instances", ""),
+            Self::Token => ("acl token read -self", ""),
         }
     }
 
@@ -254,12 +288,15 @@ impl Details {
             Self::Diagnosis | Self::Servers | Self::Backup | Self::Usage => {
                 links.section(Section::Cluster)
             }
-            Self::Services => links.section(Section::Services),
+            Self::Services | Self::Token => links.section(Section::Services),
             Self::Service(name) => links.service(name),
             Self::Nodes | Self::FailedNodes | Self::Maintenance => links.section(Section::Nodes),
             Self::Rollout { folder, .. } => links.key(folder.as_bytes()),
         }
     }
 }
+
+/// How long a finding can outlast its problem.
+const DIAGNOSIS_DELAY_MAX: Duration = Duration::from_secs(20);
 
 const PROBLEMS_MAX: usize = 100;

@@ -49,14 +49,19 @@ pub fn without_datacenter(
     Some((own, format!("unreachable={}", segment(&path.datacenter))))
 }
 
+/// The redirect to the services, if this is the path of the first page.
+pub(crate) fn instead_of_status(path: &str) -> Option<Response> {
+    let path = Path::parse(path).filter(|it| it.section == "status")?;
+    Some(see_other(Links::new(path.depth, &path.datacenter).section(Section::Services)))
+}
+
 /// Replaces the text of an error by a page, if a browser has requested one.
 pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> Response {
     let is_error = 400 <= response.status && response.content == Content::Text;
     let Some(path) = Path::parse(request.path).filter(|_| is_error) else { return response };
-    // A server of a release up to 0.3.0 lacks the first page, and `block_endpoints` may cover a part of it.
-    let is_blocked = response.body == Error::Blocked.to_string();
-    if path.section == "status" && (response.status == 404 || is_blocked) {
-        return see_other(Links::new(path.depth, &path.datacenter).section(Section::Services));
+    // A server of a release up to 0.3.0 lacks the first page.
+    if let Some(redirect) = instead_of_status(request.path).filter(|_| response.status == 404) {
+        return redirect;
     }
     let own = &context.datacenter;
     let text = String::from_utf8_lossy(&response.body);

@@ -170,7 +170,7 @@ pub(super) fn check_health(check: &Check) -> Health {
 }
 
 /// The health of an instance with these checks. Maintenance explains all other failures.
-pub(super) fn instance_health(checks: &[&Check]) -> Health {
+pub(crate) fn instance_health(checks: &[&Check]) -> Health {
     if aggregate(checks.iter().copied()) == Status::Maintenance {
         return Health::Maintenance;
     }

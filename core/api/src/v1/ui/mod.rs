@@ -50,10 +50,11 @@ use tribune_ui::{Action, Done, Health, Links, List, Order, Section, key_path};
 
 use self::acl::AclPage;
 pub(crate) use self::consumers::{ConsumersPage, same_consumers};
+pub(crate) use self::failure::instead_of_status;
 pub use self::failure::{explain, is_local, without_datacenter, without_leader};
 use self::flags::FlagsPage;
 pub use self::form::Form;
-pub(crate) use self::frame::reason;
+pub(crate) use self::frame::{instance_health, reason};
 pub(crate) use self::history::last_change;
 use self::instance::InstancePage;
 use self::keys::KeysPage;

@@ -87,7 +87,8 @@ fn changed_keys<'a>(cx: &QueryContext<'a>) -> Vec<ChangedKey<'a>> {
     let mut keys = Vec::<ChangedKey<'_>>::new();
     for change in cx.snapshot.snapshot().kv_changes().back_to(Index(0)).take(CHANGES_MAX) {
         let (key, Some(rows)) = (change.key(), change.rows(cx.snapshot)) else { continue };
-        let is_locked = rows.into_iter().flatten().any(|it: &Entry| it.session().is_some());
+        let is_locked = rows.into_iter().flatten().any(|it: &Entry| it.session().is_some())
+            || key.ends_with(b"/.lock");
         let is_new = keys.iter().all(|it| it.key != key);
         if is_new
             && !is_locked

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::catalog::{
-    NODE_MAINTENANCE, Name, Position, SERF_HEALTH, SERVERS_SERVICE, fold,
+    NODE_MAINTENANCE, Name, Position, SERF_HEALTH, SERVERS_SERVICE, SERVICE_MAINTENANCE_PREFIX,
+    fold,
 };
 use tribune_state::{Check, Reader, Status, aggregate};
 
@@ -90,11 +91,6 @@ impl CatalogHealth {
         let shared = shared.iter().filter_map(|(cause, it)| it.problem(*cause, quorum, sources));
         (this, shared.chain(own).collect())
     }
-
-    /// Whether the problems of the catalog name this service.
-    pub(super) fn explains(&self, service: &str) -> bool {
-        self.down.contains(service) || self.degraded.contains(service)
-    }
 }
 
 impl Effects<'_> {
@@ -121,6 +117,11 @@ impl Effects<'_> {
                 ("node_check", problem, "It counts for all instances on a node.", Details::Services)
             }
         };
+        let has_effects = !self.down.is_empty() || !self.degraded.is_empty();
+        if cause == SharedCause::Servers && quorum.leader.is_none() && !has_effects {
+            // The outage names them.
+            return None;
+        }
         if cause == SharedCause::Servers && sources.is_operator() && quorum.is_at_risk() {
             problem += " One more failure stops the cluster.";
         }
@@ -193,7 +194,14 @@ impl<'a> Instances<'a> {
         let (severity, grace) =
             if self.usable == 0 { (Critical, RESTART_MAX) } else { (Warning, START_MAX) };
         let recent = recent_changes(sources.rows, name, sources.now, grace);
-        let is_recent = |it: &&Check| recent.contains(&(&*it.node, &*it.id));
+        // A failure during maintenance counts from its end.
+        let is_recent = |it: &&Check| {
+            let maintenance = format!("{SERVICE_MAINTENANCE_PREFIX}{}", it.service_id);
+            let mut of_node = sources.rows.node_history(&it.node);
+            recent.contains(&(&*it.node, &*it.id))
+                || recent.contains(&(&*it.node, &*maintenance))
+                || of_node.any(|it| it.check == NODE_MAINTENANCE && sources.now < it.at + grace)
+        };
         // A service is down since the failure of its last instance, and degraded since that of the first.
         let is_new =
             if self.usable == 0 { own.iter().any(is_recent) } else { own.iter().all(is_recent) };

@@ -114,6 +114,9 @@ impl Status<'_> {
                 .map_or_else(|| ", without a limit".to_owned(), |it| format!(" of {}", bytes(it)));
             add("Quota", bytes(size) + &max, Details::Usage);
         }
+        if !self.is_complete() {
+            add("Token", "may see only a part of all this".to_owned(), Details::Token);
+        }
         facts
     }
 

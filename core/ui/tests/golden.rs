@@ -10,9 +10,9 @@ use tribune_acl::{Access, Permissions, Rules};
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
-    Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent, Agents,
-    CheckRow, Cluster, Comparison, Consumer, ConsumerList, Consumers, Datacenters, Editor, Fact,
-    Failure, Field, Finding, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, Folder,
+    self, Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent,
+    Agents, CheckRow, Cluster, Comparison, Consumer, ConsumerList, Consumers, Datacenters, Editor,
+    Fact, Failure, Field, Finding, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, Folder,
     Found, Hit, Instance, InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService,
     Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service,
     ServiceRow, Services, Session, Size, TreeRow, Tried, Value, Verdict, Version, Versions,
@@ -33,6 +33,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     let fields = vec![("value", text), (text, text)];
     let details = vec![FlagDetails { switch: None, description: text.to_owned() }];
     let mut pages = vec![
+        ("status", render(&status(text))),
         ("services", render(&services(text, &list))),
         ("service", render(&service(text, &list))),
         ("instance", render(&instance(text, &list))),
@@ -405,6 +406,28 @@ fn flags<'a>(text: &'a str, list: &'a List) -> Flags<'a> {
             row(b"flags/c", FlagKind::Constant(own()), tried(Some(own()))),
             row(b"flags/d", FlagKind::Broken(own()), None),
         ],
+    }
+}
+
+fn status(text: &str) -> page::Status<'_> {
+    let line = || page::StatusLine {
+        health: Health::Critical,
+        title: text.to_owned(),
+        text: text.to_owned(),
+        link: text.to_owned(),
+    };
+    page::Status {
+        frame: frame(text, Section::Status),
+        all_is_well: Some(text),
+        problems: vec![line()],
+        omitted: 1,
+        facts: vec![line()],
+        keys: vec![page::ChangedKey {
+            key: text.as_bytes(),
+            index: Index(7),
+            at: AT,
+            is_deleted: true,
+        }],
     }
 }
 

@@ -121,6 +121,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("kv replication", ""),
     ("kv rollback", "-to=1 app/a"),
     ("kv", "app/a"),
+    ("locks", ""),
     ("lock", "a true"),
     ("login", "-method=a -bearer-token-file=flags.json -token-sink-file=token"),
     ("operator raft remove-peer", "-id=a"),

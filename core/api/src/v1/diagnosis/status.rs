@@ -225,9 +225,10 @@ impl<'a> Status<'a> {
         let Some(record) = all.find(|it| it.is_overdue(now) && !is_explained(it)) else { return };
         let (age, interval) =
             (period(record.age(now)), period(record.interval.unwrap_or_default()));
-        let (source, advice) = match record.path {
-            Some(_) => ("the servers", "Check that each server has the block backup."),
-            None => ("the snapshot agent", "Start it again."),
+        let (source, advice) = if record.path.is_some() {
+            ("the servers", "Check that each server has the block backup.")
+        } else {
+            ("the snapshot agent", "Start it again.")
         };
         let problem = format!(
             "The backups of {source} have stopped: the last one is {age} old, and one is due every {interval}."

@@ -36,7 +36,7 @@ pub struct Row {
     slowest: Duration,
 }
 
-/// A time in which a program has seen the same, but for pauses below [`GAP_MAX`].
+/// A time in which a program has seen the same, but for pauses below a second.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Period {
     /// What it has seen.

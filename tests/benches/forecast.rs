@@ -208,5 +208,6 @@ const SEEDS: u64 = 10;
 /// Shorter trouble depends on the moment of a single request, or on how fast a process starts.
 const BRIEF: Duration = Duration::from_secs(1);
 
-/// How far a real outage may be outside of the range of the seeds.
-const MARGIN: Duration = Duration::from_secs(2);
+/// How far a real outage may be outside of the range of the seeds. A writer's outage grows in steps of its timeout of
+/// two seconds, so the start of a real process can add a whole step.
+const MARGIN: Duration = Duration::from_secs(3);

@@ -30,16 +30,16 @@ pub(super) enum Effect {
     PowerOff,
     /// The agents are killed.
     Crash,
-    Isolate(Others, Direction),
+    Isolate(Peers, Direction),
     /// With this round trip.
-    Slow(Others, Duration),
+    Slow(Peers, Duration),
     /// The instances of this service stop working.
     FailCheck(usize),
 }
 
 /// The other ends of the links that a fault affects. Links among its targets are never affected.
 #[derive(Clone, Debug)]
-pub(super) struct Others {
+pub(super) struct Peers {
     pub(super) machines: Machines,
     /// `None`: all machines.
     selectors: Option<String>,
@@ -157,7 +157,7 @@ impl Fault {
 
     /// Says what happens to `subject`.
     pub(super) fn describe(&self, subject: &str, workload: &Workload) -> String {
-        let others = |word: &str, it: &Others| {
+        let others = |word: &str, it: &Peers| {
             it.selectors.as_ref().map(|it| format!(" {word} {it}")).unwrap_or_default()
         };
         let text = match &self.effect {
@@ -194,9 +194,9 @@ impl Effect {
     ) -> Result<(Self, &'static [&'static str]), Mistake> {
         let others = if block.has("from") {
             let selectors = Some(block.texts("from")?.join(" and "));
-            Others { machines: topology.selected(block, "from")?, selectors }
+            Peers { machines: topology.selected(block, "from")?, selectors }
         } else {
-            Others { machines: (0..topology.machines.len()).collect(), selectors: None }
+            Peers { machines: (0..topology.machines.len()).collect(), selectors: None }
         };
         Ok(match verb {
             "power_off" => (Self::PowerOff, &[]),

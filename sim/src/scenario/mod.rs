@@ -54,12 +54,12 @@ pub struct Scenario {
     faults: Vec<Fault>,
     /// `None`: the run ends some time after the last fault.
     duration: Option<Duration>,
-    random_clients: Option<RandomClients>,
+    random_clients: Option<RandomClientsBlock>,
 }
 
 /// The block `random_clients`, with which a scenario checks Tribune itself.
 #[derive(Clone, Copy, Debug)]
-struct RandomClients {
+struct RandomClientsBlock {
     /// Whether many clients send requests at once after the faults.
     has_burst: bool,
 }
@@ -90,7 +90,7 @@ impl Scenario {
         file.allow(BLOCKS)?;
         let topology = Topology::read(&file, size)?;
         let workload = Workload::read(&file, &topology)?;
-        let random_clients = RandomClients::read(&file, &workload)?;
+        let random_clients = RandomClientsBlock::read(&file, &workload)?;
         let defaults = random_clients.map_or_else(|| json!({}), |_| random_clients::settings());
         let mut settings = Settings::read(&file, &topology, defaults)?;
         if settings.configs.iter().all(|it| !it.acl.is_on()) {
@@ -128,7 +128,7 @@ impl Scenario {
     }
 }
 
-impl RandomClients {
+impl RandomClientsBlock {
     fn read(file: &Block<'_>, workload: &Workload) -> Result<Option<Self>, Mistake> {
         let Some(block) = file.blocks("random_clients")?.pop() else { return Ok(None) };
         block.allow(&["burst"])?;

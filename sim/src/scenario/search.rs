@@ -16,7 +16,7 @@ use crate::turmoil::tap::Tap;
 pub struct WorstCase(Vec<Report>);
 
 /// The longest period of one kind that a client has had.
-struct Longest<'a> {
+struct LongestPeriod<'a> {
     period: Period,
     machine: Option<usize>,
     report: &'a Report,
@@ -75,7 +75,7 @@ impl WorstCase {
             clients.push(client_line(scenario, client));
             let all = self.longest(client);
             clients.extend(all.is_empty().then(|| "  no trouble".to_owned()));
-            for Longest { period, machine, report, count } in all {
+            for LongestPeriod { period, machine, report, count } in all {
                 let (length, label) = (seconds(period.length()), period.kind.label());
                 let place = machine
                     .map(|it| format!(" on {}", scenario.topology.name(it)))
@@ -115,7 +115,7 @@ impl WorstCase {
     pub fn json(&self, scenario: &Scenario) -> Value {
         let mut worst = Vec::new();
         for (number, client) in scenario.workload.clients.iter().enumerate() {
-            for Longest { period, machine, report, count } in self.longest(number) {
+            for LongestPeriod { period, machine, report, count } in self.longest(number) {
                 let machine = machine.map(|it| scenario.topology.name(it));
                 let (period, seed) = (period.json(), report.timeline.seed);
                 worst.push(json!({ "Client": client.name, "Machine": machine, "Period": period, "Seed": seed, "Seeds": count }));
@@ -160,14 +160,14 @@ impl WorstCase {
         })
     }
 
-    fn longest(&self, client: usize) -> Vec<Longest<'_>> {
+    fn longest(&self, client: usize) -> Vec<LongestPeriod<'_>> {
         let mut all = Vec::new();
         for kind in Kind::TROUBLES.into_iter().chain([Kind::Off]) {
             let longest =
                 |it: &Report| it.periods(client, kind).into_iter().max_by_key(|it| it.0.length());
             let report = self.first_max(|it| longest(it).map(|it| it.0.length()));
             let count = self.0.iter().filter_map(longest).count();
-            all.extend(longest(report).map(|(period, machine)| Longest {
+            all.extend(longest(report).map(|(period, machine)| LongestPeriod {
                 period,
                 machine,
                 report,

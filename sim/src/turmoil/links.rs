@@ -35,11 +35,11 @@ struct State {
 pub(super) struct Retransmission {
     links: Links,
     link: Link,
-    lost: Option<Lost>,
+    lost: Option<LostSegment>,
 }
 
 #[derive(Debug)]
-struct Lost {
+struct LostSegment {
     /// The first byte, or the end of the stream. The rest waits behind it.
     first: io::Result<Option<u8>>,
     pause: Duration,
@@ -114,7 +114,7 @@ impl Retransmission {
                 let result = ready!(stream.poll_read(context, &mut first));
                 let pause = DATA_PAUSE + 2 * self.links.latency(self.link);
                 let first = result.map(|()| first.filled().first().copied());
-                Lost { first, pause, next_attempt: Box::pin(sleep(pause)) }
+                LostSegment { first, pause, next_attempt: Box::pin(sleep(pause)) }
             }
         };
         while lost.next_attempt.as_mut().poll(context).is_ready() {

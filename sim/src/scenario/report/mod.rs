@@ -86,7 +86,7 @@ pub(super) struct Invariant {
 
 /// The result of an expectation in one run.
 #[derive(Clone, Debug)]
-pub(super) struct Judgement {
+pub(super) struct ExpectationResult {
     pub(super) is_met: bool,
     /// The period that decides, with the machine of its row.
     pub(super) worst: Option<(Period, Option<usize>)>,
@@ -158,11 +158,11 @@ impl Report {
     }
 
     /// A period that lasts until the end of the run may be longer than any limit.
-    pub(super) fn judge(&self, expectation: &Expectation) -> Judgement {
+    pub(super) fn judge(&self, expectation: &Expectation) -> ExpectationResult {
         let breaks = |it: &Period| expectation.limit < it.length() || self.is_unfinished(it);
         let periods = self.periods(expectation.client, expectation.kind);
         let worst = periods.into_iter().rev().max_by_key(|it| (breaks(&it.0), it.0.length()));
-        Judgement { is_met: !worst.as_ref().is_some_and(|it| breaks(&it.0)), worst }
+        ExpectationResult { is_met: !worst.as_ref().is_some_and(|it| breaks(&it.0)), worst }
     }
 
     /// The periods of a client that have this kind, each with the machine of its row, in the order of time.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribune_base::time::Duration;
 
-use super::{Invariant, Judgement, Kind, Period, Report};
+use super::{ExpectationResult, Invariant, Kind, Period, Report};
 use crate::scenario::Scenario;
 use crate::scenario::timeline::{Step, Timeline};
 use crate::scenario::topology::Machines;
@@ -47,7 +47,7 @@ impl Report {
     /// The end of the line of an expectation.
     pub(in crate::scenario) fn explain(
         &self,
-        judgement: &Judgement,
+        judgement: &ExpectationResult,
         scenario: &Scenario,
     ) -> String {
         let Some((period, machine)) = &judgement.worst else { return String::new() };

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use tribune_base::json::items;
 use tribune_base::time::Duration;
 use tribune_io::net::{Net, Udp as _};
 
@@ -102,7 +103,7 @@ impl<N: Net> Program<N> {
             return Ok((Content::Value(key.clone(), number), index));
         }
         let body: Value = serde_json::from_slice(&successful(response)?.0.body).unwrap_or_default();
-        let rows = body.get("Nodes").unwrap_or(&body).as_array().into_iter().flatten();
+        let rows = items(body.get("Nodes").unwrap_or(&body)).iter();
         let ports = rows.filter_map(|it| it["Service"]["Port"].as_u64()?.try_into().ok());
         Ok((Content::Instances(ports.collect()), index))
     }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tribune_base::duration;
+use tribune_base::json::items;
 use tribune_base::time::Duration;
 use tribune_io::net::Net;
 
@@ -41,8 +42,8 @@ impl<N: Net> Programs<N> {
         let topology = &self.scenario.topology;
         let own = &topology.machines[machine];
         let count = topology.of(own.datacenter).count();
-        let alive = |it: &Value| rows(it).iter().filter(|it| it["Status"] == 1).count();
-        self.until(machine, "/v1/catalog/nodes", None, |it| rows(it).len() == count).await?;
+        let alive = |it: &Value| items(it).iter().filter(|it| it["Status"] == 1).count();
+        self.until(machine, "/v1/catalog/nodes", None, |it| items(it).len() == count).await?;
         self.until(machine, "/v1/agent/members", None, |it| alive(it) == count).await?;
         if own.is_server && 1 < topology.datacenters.len() {
             let count = topology.machines.iter().filter(|it| it.is_server).count();
@@ -87,7 +88,7 @@ impl<N: Net> Programs<N> {
             let body = json!({ "Name": service.name, "Port": port, "Check": check });
             self.put(machine, "/v1/agent/service/register", body, service.line).await?;
             let path = format!("/v1/health/service/{}?passing", service.name);
-            let is_listed = |it: &Value| rows(it).iter().any(|it| it["Service"]["Port"] == port);
+            let is_listed = |it: &Value| items(it).iter().any(|it| it["Service"]["Port"] == port);
             let listed = self.until(machine, &path, None, is_listed).await;
             listed.map_err(|it| {
                 Mistake::at(service.line, format!("the service is not listed: {it}"))
@@ -139,10 +140,6 @@ impl<N: Net> Programs<N> {
 /// Returns the secret of the token with this policy.
 pub(super) fn secret(policy: usize) -> String {
     format!("11111111-1111-4111-8111-{policy:012}")
-}
-
-fn rows(answer: &Value) -> &[Value] {
-    answer.as_array().map_or(&[], Vec::as_slice)
 }
 
 const WAIT_MAX: Duration = Duration::from_secs(60);

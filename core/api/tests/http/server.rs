@@ -100,6 +100,7 @@ impl Server {
                 call.response(Some("127.0.0.1:8300"), &peers, &datacenters)
             }
             Plan::Operator { call: OperatorCall::Page(page), .. } => self.page(*page),
+            Plan::Operator { call: OperatorCall::Abandon, .. } => Response::empty(200),
             Plan::Operator { call, pretty } => {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))

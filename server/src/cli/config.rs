@@ -16,6 +16,9 @@ pub(crate) enum Config {
     Delete {
         #[command(flatten)]
         entry: Entry,
+        /// A file with the entry, instead of -kind and -name.
+        #[arg(long, value_name = "file")]
+        filename: Option<String>,
         #[command(flatten)]
         condition: Condition,
     },
@@ -84,8 +87,12 @@ pub(crate) struct Write {
 impl Config {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
-            Self::Delete { entry, condition } => {
-                let (name, cas) = (entry.full_name()?, condition.index()?);
+            Self::Delete { entry, filename, condition } => {
+                let name = match filename {
+                    Some(file) => entry.full_name_in(file, terminal)?,
+                    None => entry.full_name()?,
+                };
+                let cas = condition.index()?;
                 let cas = cas.as_deref().map(|it| ("cas", it));
                 let client = open(&entry.kind.target, terminal)?;
                 let is_absent = client.get(&path(&name), &[]).is_ok_and(|it| it.status == 404);
@@ -168,6 +175,15 @@ impl Entry {
         let name =
             self.name.as_ref().ok_or_else(|| Failure::new("Must specify the -name parameter"))?;
         Ok(format!("{kind}/{name}"))
+    }
+
+    fn full_name_in(&self, file: &str, terminal: &mut Terminal<'_>) -> Result<String, Failure> {
+        if self.kind.kind.is_some() || self.name.is_some() {
+            return Err(Failure::new("Cannot specify -filename with -kind or -name"));
+        }
+        let entry = tribune_api::config::parse(&read_file(file, terminal)?)
+            .map_err(|error| format!("Failed to decode config entry input: {error}"))?;
+        Ok(format!("{}/{}", entry.kind, entry.name))
     }
 }
 

@@ -21,7 +21,10 @@ pub(crate) struct Keyring {
     /// List all installed keys.
     #[arg(long)]
     list: bool,
-    /// With -list: show only the keys of this agent.
+    /// List only the primary keys.
+    #[arg(long)]
+    list_primary: bool,
+    /// With -list or -list-primary: show only the keys of this agent.
     #[arg(long)]
     local_only: bool,
     /// The number of members that also relay each response, from 0 to 5.
@@ -52,6 +55,8 @@ struct Pool {
     segment: String,
     #[serde(default, deserialize_with = "json::null_is_empty")]
     keys: BTreeMap<String, u64>,
+    #[serde(default, deserialize_with = "json::null_is_empty", skip_serializing)]
+    primary_keys: BTreeMap<String, u64>,
     num_nodes: u64,
 }
 
@@ -63,11 +68,12 @@ impl Keyring {
             (&self.remove, Method::DELETE, "Removing gossip encryption key"),
         ];
         let mut changes: Vec<_> = changes.into_iter().filter(|it| !it.0.is_empty()).collect();
-        if 1 < changes.len() + usize::from(self.list) {
+        let lists = self.list || self.list_primary;
+        if 1 < changes.len() + usize::from(self.list) + usize::from(self.list_primary) {
             return Err(Failure::new("Only a single action is allowed"));
         }
         let change = changes.pop();
-        if change.is_none() && !self.list {
+        if change.is_none() && !lists {
             return Err(Failure::usage());
         }
         if !(0..=RELAY_MAX).contains(&self.relay_factor) {
@@ -75,7 +81,7 @@ impl Keyring {
             let message = "Error parsing relay factor: Relay factor must be in range:";
             return Err(Failure::new(format!("{message} {range}")));
         }
-        if self.local_only && !self.list {
+        if self.local_only && !lists {
             let message =
                 "Error validating local-only: local-only can only be set for list requests";
             return Err(Failure::new(message));
@@ -104,10 +110,14 @@ impl Keyring {
             return Ok(());
         }
         if !self.format.is_json() {
-            terminal.line("==> Gathering installed encryption keys...");
+            let kind = if self.list_primary { "primary " } else { "" };
+            terminal.line(format!("==> Gathering installed {kind}encryption keys..."));
         }
         let pools = client.get(PATH, &query).and_then(|it| it.json());
-        let pools: Vec<Pool> = pools.map_err(failed)?;
+        let mut pools: Vec<Pool> = pools.map_err(failed)?;
+        if self.list_primary {
+            pools.iter_mut().for_each(|it| it.keys.clone_from(&it.primary_keys));
+        }
         self.format.print(terminal, pools, |pools, terminal| {
             for pool in &pools {
                 show(pool, terminal);

@@ -58,6 +58,9 @@ pub(crate) struct Register {
     /// The port of the service.
     #[arg(long, value_name = "int")]
     port: Option<u16>,
+    /// The path of the service's Unix socket, instead of an address and a port.
+    #[arg(long, value_name = "string")]
+    socket: Option<String>,
     /// A tag of the service. Can be repeated.
     #[arg(long, value_name = "string")]
     tag: Vec<String>,
@@ -110,6 +113,7 @@ impl Register {
             ("ID", &self.id),
             ("Name", &self.name),
             ("Address", &self.address),
+            ("SocketPath", &self.socket),
         ] {
             if let Some(value) = value {
                 set(name, value.as_str().into());

@@ -253,3 +253,20 @@ fn chinese_names_work_or_get_a_warning() {
         "{refused:?}"
     );
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_service_can_have_a_socket_and_an_entry_is_deleted_by_its_file() {
+    let agent = Agent::dev();
+    agent.run(&["services", "register", "-name=web", "-socket=/run/web.sock"]);
+    assert_eq!(agent.get("/v1/agent/service/web").json()["SocketPath"], "/run/web.sock");
+
+    let (file, path) = (agent.dir().join("web.hcl"), "/v1/config/service-defaults/web");
+    std::fs::write(&file, "kind = \"service-defaults\"\nname = \"web\"").unwrap();
+    agent.run(&["config", "write", file.to_str().unwrap()]);
+    let flag = format!("-filename={}", file.display());
+    assert!(!agent.cli(&["config", "delete", &flag, "-name=db"]).status.success());
+    assert_eq!(agent.get(path).status, 200);
+    agent.run(&["config", "delete", &flag]);
+    assert_eq!(agent.get(path).status, 404);
+}

@@ -220,6 +220,7 @@ const REASONS: &[(&str, &str)] = &[
     ("telemetry.prometheus_retention_time", "metrics for Prometheus are always available"),
     ("telemetry.retry_failed_connection", "the agent tries again in each interval"),
     ("telemetry.disable_compat_1.9", "the metrics have only their newer names"),
+    ("telemetry.disable_per_tenancy_usage_metrics", "there are no namespaces or partitions"),
     (
         "telemetry.enable_host_metrics",
         "the agent always reports its disk, but no other host metrics",

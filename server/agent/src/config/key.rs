@@ -489,6 +489,7 @@ pub(crate) const KEYS: &[Key] = &[
     reloaded("telemetry.disable_hostname", Bool),
     unneeded("telemetry.retry_failed_connection", Bool),
     unneeded("telemetry.disable_compat_1.9", Bool),
+    unneeded("telemetry.disable_per_tenancy_usage_metrics", Bool),
     ignored("telemetry.enable_host_metrics", Bool),
     reloaded("telemetry.metrics_prefix", Text),
     reloaded("telemetry.filter_default", Bool),

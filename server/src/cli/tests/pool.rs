@@ -38,6 +38,10 @@ fn the_keyring_is_listed_and_changed() {
     let want = "==> Gathering installed encryption keys...\n\nWAN:\n  a= [2/2]\n  b= [1/2]\n\n\
                 dc1 (LAN):\n  a= [3/3]\n\ndc1 (LAN) [x]:";
     assert_eq!(keyring(&[("GET /v1/operator/keyring", 200, POOLS)], &["-list"]), printed(want));
+    let want = "==> Gathering installed primary encryption keys...\n\nWAN:\n  a= [2/2]\n\n\
+                dc1 (LAN):\n\ndc1 (LAN) [x]:";
+    let request = &[("GET /v1/operator/keyring", 200, POOLS)];
+    assert_eq!(keyring(request, &["-list-primary"]), printed(want));
     let request = &[("GET /v1/operator/keyring?local-only=true&relay-factor=3", 200, "[]")];
     let want = printed("==> Gathering installed encryption keys...");
     assert_eq!(keyring(request, &["-list", "-local-only", "-relay-factor=3"]), want);
@@ -163,6 +167,7 @@ fn wrong_arguments_are_reported_before_any_request() {
             "Failed to compile status regexp: error parsing regexp: missing closing ]: `[`",
         ),
         ("keyring -list -install=x", "Only a single action is allowed"),
+        ("keyring -list -list-primary", "Only a single action is allowed"),
         ("keyring -use=x -remove=y", "Only a single action is allowed"),
         ("keyring -list -relay-factor=9", range),
         ("keyring -list -relay-factor=-1", range),

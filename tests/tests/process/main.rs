@@ -61,6 +61,7 @@ mod replication;
 mod restarts;
 mod reverse_proxy;
 mod scripts;
+mod secret_files;
 mod secure;
 mod sequences;
 mod servers;

@@ -16,7 +16,7 @@ use super::host::Host;
 use super::merge::Settings;
 use super::runtime::{Check, Config, Encrypt, Leave, Log, Unsupported, XdsListen};
 use super::source::Problem;
-use super::tls;
+use super::{secret, tls};
 
 /// Validates settings and collects the problems.
 #[derive(Debug)]
@@ -29,8 +29,11 @@ pub(crate) struct Checker<'a> {
 
 /// Returns the configuration, or all problems in it.
 pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Config, Vec<Problem>> {
-    let settings = &tls::with_secure_defaults(settings);
-    let mut checker = Checker { settings, host, problems: Vec::new(), warnings: Vec::new() };
+    let (mut problems, mut warnings) = (Vec::new(), Vec::new());
+    let mut settings = settings.clone();
+    secret::read_files(&mut settings, host, &mut problems, &mut warnings);
+    let settings = &tls::with_secure_defaults(&settings);
+    let mut checker = Checker { settings, host, problems, warnings };
     let mut config = checker.config(dev);
     checker.try_definitions(&config);
     checker.check_tls(&mut config);

@@ -74,6 +74,12 @@ impl Settings {
         self.by_path.entry(path).or_insert(Merged { origin, replaced: Vec::new(), setting });
     }
 
+    /// Sets a key, also if a source has set it.
+    pub(crate) fn set(&mut self, origin: &str, path: &'static str, setting: Setting) {
+        self.by_path.remove(path);
+        self.imply(origin, path, setting);
+    }
+
     /// Whether a source has set `path`.
     pub(crate) fn is_set(&self, path: &str) -> bool {
         self.setting(path).is_some()

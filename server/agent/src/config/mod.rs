@@ -30,6 +30,7 @@ mod protection;
 mod reference;
 mod runtime;
 mod schema;
+mod secret;
 mod section;
 mod source;
 mod telemetry;

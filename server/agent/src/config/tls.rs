@@ -51,10 +51,7 @@ pub(super) fn with_secure_defaults(settings: &Settings) -> Settings {
     let mut all = settings.clone();
     let dir = settings.some_text("data_dir").map(Path::new);
     let was_secure = dir.is_some_and(|it| it.join(SECURE_MARK).exists());
-    if !settings
-        .flag("secure")
-        .unwrap_or_else(|| was_secure || settings.some_text("join_token").is_some())
-    {
+    if !settings.flag("secure").unwrap_or_else(|| was_secure || has_join_token(settings)) {
         return all;
     }
     let mut imply = |path, setting| all.imply("-secure", path, setting);
@@ -68,6 +65,11 @@ pub(super) fn with_secure_defaults(settings: &Settings) -> Settings {
         imply("acl.tokens.initial_management", Setting::Text(token.trim().to_owned()));
     }
     all
+}
+
+/// A file counts even if it cannot be read, so that no further problems follow from that one.
+fn has_join_token(settings: &Settings) -> bool {
+    settings.is_on("join_token") || settings.is_on("join_token_file")
 }
 
 impl Checker<'_> {
@@ -126,7 +128,7 @@ impl Checker<'_> {
             && self.flag("server", false)
             && !joins
             && !is_explicit
-            && settings.some_text("join_token").is_none()
+            && !has_join_token(settings)
     }
 
     /// Reports settings of TLS that contradict others.

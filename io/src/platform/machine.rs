@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::env::consts::{ARCH, OS};
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
@@ -84,6 +84,25 @@ pub fn process_identity(pid: u64) -> String {
     format!("{}/{started}", read("sys/kernel/random/boot_id"))
 }
 
+/// The share of the machine's memory that is not available, in percent. A container sees that of its host.
+#[doc(hidden)]
+pub fn memory_use() -> io::Result<f64> {
+    let info = read_proc("meminfo").filter(|it| it.contains("MemAvailable"));
+    let info = info.ok_or_else(|| io::Error::other("/proc/meminfo does not tell"))?;
+    Ok(memory(&info)["usedPercent"].as_f64().unwrap_or_default())
+}
+
+/// The used share of the space or of the inodes of a file system, whichever is greater, in percent.
+#[doc(hidden)]
+pub fn disk_use(path: &Path) -> io::Result<f64> {
+    let disk = disk(path)?;
+    if disk["total"] == 0 {
+        return Err(io::Error::other("its file system has no size"));
+    }
+    let share = |name: &str| disk[name].as_f64().unwrap_or_default();
+    Ok(share("usedPercent").max(share("inodesUsedPercent")))
+}
+
 fn memory(info: &str) -> Value {
     let bytes = |name| number(info, name) << 10;
     let (total, available) = (bytes("MemTotal"), bytes("MemAvailable"));
@@ -126,7 +145,7 @@ fn system() -> Value {
     })
 }
 
-fn disk(path: &Path) -> std::io::Result<Value> {
+fn disk(path: &Path) -> io::Result<Value> {
     let it = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(it.f_frsize);
     let (used, inodes) =

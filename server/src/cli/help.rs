@@ -67,7 +67,7 @@ fn groups(root: &Command) -> String {
 /// The commands of each group, the most common first.
 const GROUPS: [(&str, &str); 7] = [
     ("Run an agent", "agent validate ready reload info monitor"),
-    ("Services", "services catalog containers maint config intention xds sync"),
+    ("Services", "services catalog containers check maint config intention xds sync"),
     ("Keys and configuration", "kv flags env template delivery watch"),
     ("Locks and events", "lock elect locks sessions event exec"),
     (

@@ -7,6 +7,7 @@ mod authority;
 mod bench;
 mod catalog;
 mod chart;
+mod check;
 mod completion;
 mod config;
 mod consumers;
@@ -90,6 +91,9 @@ enum Command {
     /// The steps that the Helm chart runs in its pods
     #[command(subcommand)]
     Chart(chart::Chart),
+    /// Check the memory or a disk of this machine, as a script check
+    #[command(subcommand)]
+    Check(check::Check),
     /// Replace the key behind the certificates and secrets of the cluster
     #[command(subcommand)]
     ClusterKey(authority::ClusterKey),
@@ -285,6 +289,7 @@ impl Command {
             Self::Bench(command) => command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
             Self::Chart(command) => command.run(terminal),
+            Self::Check(command) => command.run(terminal),
             Self::ClusterKey(command) => command.run(terminal),
             Self::Completion(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),

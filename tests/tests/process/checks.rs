@@ -34,6 +34,31 @@ fn an_alias_follows_a_service_on_another_node() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_node_fails_its_check_above_a_share_of_its_memory_or_disk() {
+    let agent = Agent::start(&["-dev", "-enable-script-checks"]);
+    let dir = agent.dir().display();
+    let cases = [
+        ("memory -critical=100".to_owned(), "passing", "Memory is "),
+        ("memory -critical=100 -warning=0".to_owned(), "warning", "full, which is above 0 %"),
+        ("memory -critical=0".to_owned(), "critical", "full, which is above 0 %"),
+        (format!("disk -critical=100 {dir}"), "passing", " % full"),
+        (format!("disk -critical=0 {dir}"), "critical", "full, which is above 0 %"),
+        (format!("disk {dir}/none"), "critical", "cannot be measured: no such file"),
+    ];
+    for (line, status, output) in cases {
+        let mut args = vec![agent.binary.to_str().unwrap(), "check"];
+        args.extend(line.split(' '));
+        let check = serde_json::json!({ "Name": line, "Args": args, "Interval": "1s" });
+        assert_eq!(agent.put("/v1/agent/check/register", check.to_string()).status, 200);
+        eventually(&line, || {
+            let check = &agent.get("/v1/agent/checks").json()[&line];
+            check["Status"] == status && check["Output"].as_str().unwrap().contains(output)
+        });
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn by_default_a_mass_failure_is_only_reported() {
     let agent = Agent::dev();
     for status in ["passing", "critical"] {

@@ -164,7 +164,7 @@ impl Consumers {
             let agent =
                 Some(&*coverage.limited_by).filter(|it| !it.is_empty()).unwrap_or("an agent");
             text += &format!(
-                " The answers cover the last {time}, since {agent} started or its table was full."
+                " The answers cover the last {time}, because {agent} remembers nothing earlier."
             );
         }
         text

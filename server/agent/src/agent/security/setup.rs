@@ -218,7 +218,7 @@ impl Credentials {
             flags.extend((value != default).then(|| format!(" -{flag}={value}")));
         }
         let mut text = format!(
-            "\n==> The cluster is closed. For 24 hours, this command joins another machine:\n\n    \
+            "\n==> The cluster is secured. For 24 hours, this command joins another machine:\n\n    \
              tribune agent -join-token={token} {flags} -data-dir={}\n",
             self.store.path("").components().as_path().display()
         );

@@ -56,15 +56,21 @@ impl<'a> Cause<'a> {
 impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { sample, count, total, .. } = self;
-        write!(f, "For {count} of {total} instances, ")?;
+        let node = &sample.node;
+        if *count == 1 {
+            write!(f, "On {node}, ")?;
+        } else if count == total {
+            write!(f, "All {total} instances fail alike. On {node}, ")?;
+        } else {
+            write!(f, "{count} of {total} instances fail alike. On {node}, ")?;
+        }
         if sample.id == SERF_HEALTH {
-            return write!(f, "the agent has failed, as on {}.", sample.node);
+            return f.write_str("the agent has failed.");
         }
         let name = shortened(if sample.name.is_empty() { &sample.id } else { &sample.name });
-        write!(f, "a check fails as {name:?} does on {}", sample.node)?;
         match first_line(sample) {
-            "" => f.write_str(", without an output."),
-            output => write!(f, ": {}.", output.trim_end_matches('.')),
+            "" => write!(f, "the check {name:?} has no output."),
+            output => write!(f, "the check {name:?} says: {}.", output.trim_end_matches('.')),
         }
     }
 }

@@ -84,7 +84,7 @@ fn a_failed_service_is_named_with_its_most_common_output_until_one_instance_pass
         ("service_down", "web", Notice)
     );
     let cause =
-        r#"For 2 of 3 instances, a check fails as "http" does on 1: GET 10.0.0.1: refused."#;
+        r#"2 of 3 instances fail alike. On 1, the check "http" says: GET 10.0.0.1: refused."#;
     assert_eq!(
         finding.problem,
         format!("The service web has no healthy instance. {cause} Clients get no instance.")
@@ -192,6 +192,6 @@ fn many_failed_services_share_one_finding() {
     server.run(15);
     let findings = server.findings();
     assert_eq!(findings.len(), FINDINGS_MAX + 1);
-    assert!(findings[0].problem.contains("the agent has failed, as on n."));
+    assert!(findings[0].problem.contains("On n, the agent has failed."));
     assert!(findings[FINDINGS_MAX].problem.ends_with("and 960 more."));
 }

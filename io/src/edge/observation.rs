@@ -104,7 +104,7 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     Ok((stats, process))
 }
 
-/// Adds the findings about services, and those about auth methods, for which the leader decrypts their secrets.
+/// Adds the findings about services and locks, and those about auth methods, for which the leader decrypts their secrets.
 async fn numbers_for_report(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), Error> {
     let (mut stats, process) = numbers(agent).await?;
     if let Some(server) = &stats.server {
@@ -115,6 +115,7 @@ async fn numbers_for_report(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessS
         }
         let journal = &agent.observer().lock().journal;
         stats.findings.extend(journal.logins(agent.now(), server, &agent.view().context));
+        stats.findings.extend(journal.lock_waits(agent.now(), &agent.view().context));
     }
     Ok((stats, process))
 }

@@ -8,6 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tribune_tests::agent::{Agent, Response, WAIT_MAX, eventually};
 use tribune_tests::client::Client;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::secure::{self, Founder};
 
 const WARNING: &str = "acquire_ignores_wait = true";
 
@@ -89,6 +91,60 @@ fn wait_queues_for_a_lock_with_one_warning_unless_an_agent_on_its_way_ignores_it
     }
     let invalid = client.put(&format!("{}&queue=5", held_lock(server)[0]), "");
     assert!(invalid.status == 400 && invalid.text().contains("Invalid queue time"), "{invalid:?}");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_diagnosis_names_a_client_only_while_its_wait_queues_for_a_lock() {
+    let all = Datacenter::start_with(Mode::Secure, |agent| {
+        agent.add_argument(format!("-config-file={}", agent.dir().join("own.hcl").display()));
+        fs::write(agent.dir().join("own.hcl"), "").unwrap();
+    });
+    let (server, client) = (&all.servers[0], &all.client);
+    let attempt = |parameters: &str| {
+        let [acquire, _] = held_lock(server);
+        assert_eq!(json(&client.put(&format!("{acquire}&{parameters}"), "")), false);
+    };
+    // This also requires the exit code 0.
+    let diagnosis = || client.run(&["operator", "diagnose"]);
+    let is_quiet = || !diagnosis().contains("?acquire");
+
+    attempt("queue=10ms");
+    client.run(&["lock", "job", "true"]);
+    set_acquire_ignores_wait(client, true);
+    attempt("wait=10m");
+    set_acquire_ignores_wait(client, false);
+    assert!(is_quiet());
+
+    attempt("wait=10ms");
+    let own = client.get("/v1/acl/token/self").json();
+    let named = format!("(127.0.0.1, HTTP, at c1, token {})", own["AccessorID"].as_str().unwrap());
+    let words = diagnosis().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains(&named), "{words}");
+
+    all.servers.iter().for_each(|it| set_acquire_ignores_wait(it, true));
+    attempt("wait=10m");
+    assert!(is_quiet());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_printed_command_of_a_new_cluster_ignores_wait() {
+    let founder = Founder::start();
+    let log = founder.server.log();
+    let line = log.lines().find(|it| it.contains("tribune agent -join-token=")).unwrap();
+    let flags = line.split(' ').filter(|it| it.starts_with('-') && !it.starts_with("-data-dir"));
+    let client = secure::spawn("c1", &flags.collect::<Vec<_>>());
+    founder.wait_for(&client);
+    let token = format!("token={}", founder.token);
+    for is_first in [true, false] {
+        let session = client
+            .put(&format!("/v1/session/create?{token}"), r#"{"NodeChecks":[],"Node":"n1"}"#)
+            .json();
+        let path =
+            format!("/v1/kv/job?acquire={}&wait=10m&{token}", session["ID"].as_str().unwrap());
+        assert_eq!(client.put(&path, "").json(), is_first);
+    }
 }
 
 #[test]

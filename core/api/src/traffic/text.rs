@@ -4,11 +4,11 @@ use tribune_acl::Permissions;
 use tribune_base::time::Instant;
 use tribune_state::Snapshot;
 
-use super::Traffic;
 use super::answer::{CallerIdentity, CallerRow, ConsumerRow, Consumers, Load, TargetName, Viewer};
 use super::counter::{Counts, MINUTE};
-use super::report::Protocol;
+use super::report::{Client, Protocol};
 use super::target::TargetKind;
+use super::{RequestInfo, Traffic};
 use crate::memory::CONNECTION_LEN;
 
 impl Traffic {
@@ -21,20 +21,33 @@ impl Traffic {
         let callers = callers.map(|it| (&it.key, it.counter.minute(now)));
         let (client, counts) =
             callers.max_by_key(|it| cost(&it.1)).filter(|it| cost(&it.1) != 0)?;
-        // Without a state, the token has no description. Not each reader of a finding may see that.
-        let viewer = Viewer { permissions: &Permissions::ALL, state: &Snapshot::default() };
-        let row = viewer.caller(client, Load::of(counts, MINUTE));
-        let mut parts = vec![row.address_text(), row.identity.by()];
-        parts.extend(Some(row.node).filter(|it| !it.is_empty()).map(|it| format!("at {it}")));
-        parts.extend(row.identity.token());
-        parts.extend(Some(row.identity.program).filter(|it| !it.is_empty()));
         Some(format!(
             "In the last minute, its heaviest caller ({}) has made {} requests with {}, and {} are open.",
-            parts.join(", "),
+            client.text(),
             counts.requests,
             bytes_text(counts.bytes as f64),
             counts.watches
         ))
+    }
+}
+
+impl RequestInfo<'_> {
+    /// Names the caller, for a finding.
+    pub(crate) fn caller_text(&self) -> String {
+        Client::of(self).text()
+    }
+}
+
+impl Client {
+    fn text(&self) -> String {
+        // Without a state, the token has no description. Not each reader of a finding may see that.
+        let viewer = Viewer { permissions: &Permissions::ALL, state: &Snapshot::default() };
+        let row = viewer.caller(self, Load::of(Counts::default(), MINUTE));
+        let mut parts = vec![row.address_text(), row.identity.by()];
+        parts.extend(Some(row.node).filter(|it| !it.is_empty()).map(|it| format!("at {it}")));
+        parts.extend(row.identity.token());
+        parts.extend(Some(row.identity.program).filter(|it| !it.is_empty()));
+        parts.join(", ")
     }
 }
 

@@ -14,6 +14,7 @@ mod bridge;
 mod cluster;
 mod journal;
 mod lasting;
+mod lock_wait;
 mod login;
 mod own;
 mod services;

@@ -341,7 +341,10 @@ fn kv_delete_removes_keys_and_prefixes() {
     let delete =
         |answers, args: &[&str]| Agent::new(answers).run(&[&["kv", "delete"], args].concat());
     // A lookup that fails says nothing about the key.
-    let requests = &[("GET /v1/kv/a", 429, "Busy"), ("DELETE /v1/kv/a", 200, "true")];
+    const LOOKUP: &str = "GET /v1/kv/a?keys=&limit=1";
+    let requests = &[(LOOKUP, 429, "Busy"), ("DELETE /v1/kv/a", 200, "true")];
+    assert_eq!(delete(requests, &["a"]), printed("Success! Deleted key: a"));
+    let requests = &[(LOOKUP, 200, r#"["a"]"#), ("DELETE /v1/kv/a", 200, "true")];
     assert_eq!(delete(requests, &["a"]), printed("Success! Deleted key: a"));
     let requests =
         &[("GET /v1/kv/a/?keys=", 429, "Busy"), ("DELETE /v1/kv/a/?recurse=", 200, "true")];

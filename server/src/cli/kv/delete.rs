@@ -89,7 +89,7 @@ impl Delete {
         let index = self.modify_index.to_string();
         let cas = self.cas.then_some(("cas", index.as_str()));
         // With -cas, the caller has just read the key.
-        let is_absent = !self.cas && client.get(&path(key), &[]).is_ok_and(|it| it.status == 404);
+        let is_absent = !self.cas && lacks(client, key);
         let deleted = client.delete(&path(key), cas.as_slice()).and_then(Reply::applied);
         if !deleted.map_err(|it| failed(&it))? && self.cas {
             return Err(failed(&"CAS failed"));
@@ -136,4 +136,11 @@ impl Delete {
         }
         Ok(())
     }
+}
+
+/// Whether the key is known not to exist. It is the first one with its prefix, so no value needs to be read.
+fn lacks(client: &Client, key: &str) -> bool {
+    let Ok(reply) = client.get(&path(key), &[("keys", ""), ("limit", "1")]) else { return false };
+    reply.status == 404
+        || reply.json::<Vec<String>>().is_ok_and(|it| it.first().is_none_or(|it| it != key))
 }

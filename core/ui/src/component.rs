@@ -156,7 +156,8 @@ pub fn bytes(len: usize) -> String {
     match len {
         0..1_000 => format!("{len} B"),
         1_000..1_000_000 => format!("{}.{} kB", len / 1_000, len / 100 % 10),
-        _ => format!("{}.{} MB", len / 1_000_000, len / 100_000 % 10),
+        1_000_000..1_000_000_000 => format!("{}.{} MB", len / 1_000_000, len / 100_000 % 10),
+        _ => format!("{:.1} GB", len as f64 / 1e9),
     }
 }
 
@@ -186,6 +187,12 @@ pub(crate) const PROBLEMS_MAX: usize = 2;
 
 /// The maximum number of nodes that a problem names.
 const NAMES_MAX: usize = 3;
+
+#[test]
+fn a_size_has_the_greatest_unit_that_it_fills() {
+    let sizes = [999, 1_000, 999_999_999, 1_000_000_000].map(bytes);
+    assert_eq!(sizes, ["999 B", "1.0 kB", "999.9 MB", "1.0 GB"]);
+}
 
 #[test]
 fn round_trip_times_have_two_significant_digits() {

@@ -73,7 +73,7 @@ pub struct Placement {
 
 /// The columns that only some services have.
 #[derive(Clone, Copy)]
-struct Columns {
+struct OptionalColumns {
     has_zones: bool,
     has_weights: bool,
 }
@@ -143,7 +143,7 @@ impl Service<'_> {
         let title =
             html! { (self.counts.of_service().symbol()) (self.name) (self.counts.service_label()) };
         let nowhere = Placement::default();
-        let columns = Columns {
+        let columns = OptionalColumns {
             has_zones: placements.iter().any(|it| !it.zone.is_empty()),
             has_weights: placements.iter().any(|it| it.weight.is_some()),
         };
@@ -255,7 +255,12 @@ impl Service<'_> {
         }
     }
 
-    fn row(&self, instance: &Instance<'_>, optional: Columns, placement: &Placement) -> Markup {
+    fn row(
+        &self,
+        instance: &Instance<'_>,
+        optional: OptionalColumns,
+        placement: &Placement,
+    ) -> Markup {
         let links = &self.frame.links;
         let node = links.node(instance.node);
         let name = format!("{} on {}", instance.id, instance.node);

@@ -55,12 +55,12 @@ pub(crate) struct Status<'a> {
 /// A finding, and where to read more about it.
 pub(crate) struct Problem {
     pub(crate) finding: Finding,
-    pub(crate) details: Details,
+    pub(crate) details: DetailsLink,
 }
 
 /// A page, and the command that shows the same.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Details {
+pub(crate) enum DetailsLink {
     Diagnosis,
     Servers,
     Services,
@@ -129,7 +129,7 @@ impl<'a> Status<'a> {
             let is_over = finding.is_outage() && self.quorum.leader.is_some();
             if self.sources.is_operator() && !finding.is_about_service() && !is_repeated && !is_over
             {
-                self.add(finding.clone().shown_to(permissions), Details::Diagnosis);
+                self.add(finding.clone().shown_to(permissions), DetailsLink::Diagnosis);
             }
         }
     }
@@ -164,7 +164,7 @@ impl<'a> Status<'a> {
         let subject = if let [name] = names[..] { name.as_str() } else { "" };
         self.add(
             severity.finding("service_down", subject, problem, advice),
-            Details::Service(names[0].clone()),
+            DetailsLink::Service(names[0].clone()),
         );
     }
 
@@ -179,7 +179,7 @@ impl<'a> Status<'a> {
         }
         let advice = "An election takes some seconds. If this lasts, start the missing servers.";
         let finding = Critical.finding("no_leader", "", problem, advice);
-        self.problems.insert(0, Problem { finding, details: Details::Diagnosis });
+        self.problems.insert(0, Problem { finding, details: DetailsLink::Diagnosis });
     }
 
     fn add_rollouts(&mut self) {
@@ -193,7 +193,7 @@ impl<'a> Status<'a> {
             let advice = "Correct the keys, or resume the rollout if the cause lay elsewhere.";
             let severity = if *is_running { Critical } else { Warning };
             let details =
-                Details::Rollout { application: application.clone(), folder: folder.clone() };
+                DetailsLink::Rollout { application: application.clone(), folder: folder.clone() };
             self.add(severity.finding("rollout_halted", application, problem, advice), details);
         }
     }
@@ -210,7 +210,7 @@ impl<'a> Status<'a> {
                 let advice = "That is normal while it restarts.";
                 self.add(
                     Notice.finding("server_unhealthy", name, problem, advice),
-                    Details::Servers,
+                    DetailsLink::Servers,
                 );
             }
         }
@@ -236,10 +236,10 @@ impl<'a> Status<'a> {
         let advice = &format!(
             "{advice} If you have ended them on purpose, `tribune snapshot save` ends this warning."
         );
-        self.add(Warning.finding("backup_overdue", "", problem, advice), Details::Backup);
+        self.add(Warning.finding("backup_overdue", "", problem, advice), DetailsLink::Backup);
     }
 
-    fn add(&mut self, finding: Finding, details: Details) {
+    fn add(&mut self, finding: Finding, details: DetailsLink) {
         self.problems.push(Problem { finding, details });
     }
 
@@ -266,7 +266,7 @@ impl Sources<'_> {
     }
 }
 
-impl Details {
+impl DetailsLink {
     /// The command without `tribune`, and its argument.
     pub(crate) fn command(&self) -> (&'static str, &str) {
         match self {

@@ -10,7 +10,7 @@ use tribune_state::catalog::{
 use tribune_state::{Check, Reader, Status, aggregate};
 
 use super::facts::Quorum;
-use super::{Details, Problem, Sources};
+use super::{DetailsLink, Problem, Sources};
 use crate::v1::diagnosis::Severity::{self, Critical, Notice, Warning};
 use crate::v1::diagnosis::list;
 use crate::v1::diagnosis::services::{RESTART_MAX, START_MAX, first_line, unusual_effect};
@@ -108,13 +108,20 @@ impl Effects<'_> {
         };
         let (kind, mut problem, advice, details) = match cause {
             SharedCause::Servers => {
-                ("servers_failed", failed("server"), RESTART, Details::FailedNodes)
+                ("servers_failed", failed("server"), RESTART, DetailsLink::FailedNodes)
             }
-            SharedCause::Agents => ("nodes_failed", failed("node"), RESTART, Details::FailedNodes),
+            SharedCause::Agents => {
+                ("nodes_failed", failed("node"), RESTART, DetailsLink::FailedNodes)
+            }
             SharedCause::NodeCheck(id) => {
                 let problem =
                     format!("The check {id} does not pass on {}{}", list(&nodes), output(sample));
-                ("node_check", problem, "It counts for all instances on a node.", Details::Services)
+                (
+                    "node_check",
+                    problem,
+                    "It counts for all instances on a node.",
+                    DetailsLink::Services,
+                )
             }
         };
         let has_effects = !self.down.is_empty() || !self.degraded.is_empty();
@@ -183,7 +190,7 @@ impl<'a> Instances<'a> {
             ""
         };
         let finding = severity.finding(&format!("service_{state}"), shown, problem, advice);
-        Some(Problem { finding, details: Details::Service(shown.clone()) })
+        Some(Problem { finding, details: DetailsLink::Service(shown.clone()) })
     }
 
     fn severity(&self, name: &str, own: &[&Check], sources: &Sources<'_>) -> Severity {

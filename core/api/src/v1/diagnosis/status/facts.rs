@@ -2,15 +2,15 @@
 
 use tribune_acl::Resource;
 use tribune_state::catalog::NODE_MAINTENANCE;
-use tribune_ui::period;
+use tribune_ui::{bytes, period};
 
-use super::{Details, Sources, Status};
+use super::{DetailsLink, Sources, Status};
 
 /// A line of the status.
 pub(crate) struct Fact {
     pub(crate) name: &'static str,
     pub(crate) text: String,
-    pub(crate) details: Details,
+    pub(crate) details: DetailsLink,
 }
 
 /// The servers, by their names.
@@ -90,17 +90,17 @@ impl Status<'_> {
         let mut facts = Vec::new();
         let mut add = |name, text, details| facts.push(Fact { name, text, details });
         if self.sources.is_operator() {
-            add("Servers", self.quorum.text(), Details::Servers);
+            add("Servers", self.quorum.text(), DetailsLink::Servers);
         }
         if let Some(ServiceCounts { total, down, degraded }) = self.service_counts() {
             let text = with_parts(total, [(down, "down"), (degraded, "degraded")]);
-            add("Services", text, Details::Services);
+            add("Services", text, DetailsLink::Services);
         }
         if let Some(NodeCounts { total, failed, in_maintenance }) = self.node_counts() {
             let details = if failed == 0 && in_maintenance != 0 {
-                Details::Maintenance
+                DetailsLink::Maintenance
             } else {
-                Details::Nodes
+                DetailsLink::Nodes
             };
             add(
                 "Nodes",
@@ -109,13 +109,13 @@ impl Status<'_> {
             );
         }
         if let Some(Quota { size, max }) = self.quota() {
-            add("Backup", self.backup_text(), Details::Backup);
+            add("Backup", self.backup_text(), DetailsLink::Backup);
             let max = max
                 .map_or_else(|| ", without a limit".to_owned(), |it| format!(" of {}", bytes(it)));
-            add("Quota", bytes(size) + &max, Details::Usage);
+            add("Quota", bytes(size) + &max, DetailsLink::Usage);
         }
         if !self.is_complete() {
-            add("Token", "may see only a part of all this".to_owned(), Details::Token);
+            add("Token", "may see only a part of all this".to_owned(), DetailsLink::Token);
         }
         facts
     }
@@ -154,10 +154,6 @@ impl Status<'_> {
             None => format!("{age} ago, {size}, downloaded from {}", record.server),
         }
     }
-}
-
-fn bytes(len: usize) -> String {
-    if len < 1_000_000_000 { tribune_ui::bytes(len) } else { format!("{:.1} GB", len as f64 / 1e9) }
 }
 
 /// `42, of which 1 down and 3 degraded`

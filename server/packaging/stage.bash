@@ -1,5 +1,5 @@
-# The first step of build-deb and build-image: puts the binary in $1, or a new one, into the temporary
-# directory $stage, and sets $version and $architecture.
+# The first step of build-deb, build-image and build-release: puts the binary in $1, or a new one, into the temporary
+# directory $stage, and sets $version and $architecture. It adds the third-party notices, from NOTICES if that is set.
 umask 022
 binary=${1:-$("$here/build-binary")}
 stage=$(mktemp -d)
@@ -25,3 +25,12 @@ run() { "${emulator[@]}" "$tribune" "$@"; }
 # Backtraces and profiles need the names of functions.
 "$strip" --strip-debug --remove-section=.comment "$tribune"
 version=${VERSION:-$(run version | sed -n 's/^Tribune v//p')}
+
+if [ -n "${NOTICES:-}" ]; then
+    cat "$NOTICES"
+elif command -v cargo > /dev/null; then
+    ARCH=$arch "$here/build-notices" "$tribune"
+else
+    echo "Warning: without Cargo or NOTICES, the result lacks the third-party notices. Do not pass it on." >&2
+    echo "The notices are missing. server/packaging/build-notices in Tribune's sources prints them."
+fi > "$stage/THIRD-PARTY-NOTICES"

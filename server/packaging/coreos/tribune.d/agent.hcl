@@ -5,6 +5,12 @@ data_dir = "/var/lib/tribune"
 # Podman's networks have private addresses too, so take the interface of the default route.
 bind_addr = "{{ GetDefaultInterfaces | include \"type\" \"IPv4\" | limit 1 | attr \"address\" }}"
 
+# Podman sends SIGTERM for a restart too, which must keep the machine's services and sessions.
+leave_on_terminate = false
+
+# An attempt at a held lock fails at once, as in Consul.
+acquire_ignores_wait = true
+
 containers {
   enabled  = true
   endpoint = "/run/podman/podman.sock"

@@ -1,5 +1,7 @@
 # Three secure servers. They need an image in a registry, and the secret `tribune`:
-#   kubectl create secret generic tribune --from-literal=cluster.key="$(tribune keygen)"
+#   kubectl create secret generic tribune --from-literal=cluster.key="$(tribune keygen)" \
+#     --from-literal=defaults.hcl='acquire_ignores_wait = true'
+# Each .hcl file in the secret is configuration, so a newer version of this manifest leaves a cluster's settings as they are.
 apiVersion: v1
 kind: Service
 metadata:
@@ -75,6 +77,7 @@ spec:
             - -data-dir=/var/lib/tribune/data
             - -secure
             - -cluster-key-file=/etc/tribune/cluster.key
+            - -config-dir=/etc/tribune
             - -advertise=$(POD_IP)
             - -client=0.0.0.0
             - -retry-join=tribune-servers

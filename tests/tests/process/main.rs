@@ -50,6 +50,7 @@ mod monitoring;
 mod no_effect;
 mod operator;
 mod output;
+mod packages;
 mod pool;
 mod portable;
 mod promises;

@@ -29,6 +29,13 @@ pub(crate) enum Block {
     },
     Configuration(String),
     Shown,
+    /// A block for each of these machines, which the script `hosts` provides.
+    On {
+        hosts: Vec<String>,
+        block: Box<Self>,
+    },
+    /// The path of the page that this one continues.
+    After(String),
 }
 
 impl Page {
@@ -55,7 +62,7 @@ impl Page {
                 unmarked(&piece[at..]);
             }
             for comment in piece.split("<!-- test").skip(1) {
-                let hidden = comment.split_once("-->").map(|it| Block::Hidden(it.0.to_owned()));
+                let hidden = comment.split_once("-->").map(|it| Block::parse_comment(it.0));
                 blocks.push(hidden.unwrap_or_else(|| unmarked(comment)));
             }
         }
@@ -78,6 +85,10 @@ impl Block {
     fn parse(block: &str) -> Option<Self> {
         let (mark, code) = block.split_once('\n')?;
         let (language, options) = mark.split_once(' ').unwrap_or((mark, ""));
+        if let Some((hosts, options)) = split_hosts(options) {
+            let block = Box::new(Self::parse(&format!("{language} {options}\n{code}"))?);
+            return Some(Self::On { hosts, block });
+        }
         let code = format!("{code}\n");
         if let Some(path) = options.strip_prefix("file=") {
             return Some(Self::File { path: path.to_owned(), text: code });
@@ -100,18 +111,37 @@ impl Block {
         }
     }
 
+    fn parse_comment(text: &str) -> Self {
+        if let Some(page) = text.strip_prefix(" after ") {
+            return Self::After(format!("docs/{}", page.trim()));
+        }
+        match split_hosts(text.trim_start()) {
+            Some((hosts, it)) => Self::On { hosts, block: Box::new(Self::Hidden(it.to_owned())) },
+            None => Self::Hidden(text.to_owned()),
+        }
+    }
+
     /// The commands that a reader sees and a test runs.
     pub(crate) fn visible_commands(&self) -> Vec<&str> {
         match self {
             Self::Commands(it) | Self::Background(it) => vec![it],
             Self::Console(examples) => examples.iter().map(|it| it.command.as_str()).collect(),
-            Self::Hidden(_)
+            Self::On { block, .. } => block.visible_commands(),
+            Self::After(_)
+            | Self::Hidden(_)
             | Self::Skipped(_)
             | Self::File { .. }
             | Self::Configuration(_)
             | Self::Shown => Vec::new(),
         }
     }
+}
+
+/// Splits `on=HOST,HOST` from the beginning of a text.
+fn split_hosts(text: &str) -> Option<(Vec<String>, &str)> {
+    let text = text.strip_prefix("on=")?;
+    let (hosts, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    Some((hosts.split(',').map(str::to_owned).collect(), rest))
 }
 
 /// The other ways to begin a code block in Markdown.

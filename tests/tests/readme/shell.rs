@@ -42,6 +42,8 @@ struct Shell {
     child: Child,
     statuses: Lines<BufReader<ChildStdout>>,
     dir: PathBuf,
+    /// The machine on which steps run, if not in this shell.
+    host: Option<String>,
     step_count: usize,
     problems: Vec<String>,
 }
@@ -51,7 +53,7 @@ impl Shell {
         let mut command = isolated("timeout");
         command.args(["300", "bash"]).current_dir(dir);
         command.env("PYTHONPATH", root().join("target/grpcio")).env("CURL_HOME", dir);
-        command.env("REPOSITORY", root());
+        command.env("REPOSITORY", root()).env("PAGE_DIR", dir);
         if let Some(engine) = engine {
             // Dropping the engine removes all that has this name.
             command.env("COMPOSE_PROJECT_NAME", &engine.name);
@@ -59,8 +61,8 @@ impl Shell {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = child.spawn().expect("`timeout` and `bash` are installed");
         let statuses = BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut this =
-            Self { child, statuses, dir: dir.to_owned(), step_count: 0, problems: Vec::new() };
+        let (dir, problems) = (dir.to_owned(), Vec::new());
+        let mut this = Self { child, statuses, dir, host: None, step_count: 0, problems };
         this.run_script("set -m -o pipefail; PATH=$PWD/bin:$PWD/target/release:$PATH");
         this
     }
@@ -77,16 +79,29 @@ impl Shell {
             Block::File { path, text } => self.run_script(&save(path, text)),
             Block::Configuration(text) => self.run_script(&(save("block.hcl", text) + VALIDATE)),
             Block::Skipped(_) | Block::Shown => true,
+            Block::On { hosts, block } => hosts.iter().all(|it| self.run_on(it, block)),
+            Block::After(path) => {
+                let page = Page::all().into_iter().find(|it| it.path == *path).expect(path);
+                page.blocks().iter().all(|it| self.run_block(it))
+            }
         }
     }
 
-    /// Each command must succeed, or the shell ends.
+    fn run_on(&mut self, host: &str, block: &Block) -> bool {
+        assert!(can_isolate(), "the hosts of this page need user namespaces");
+        self.host = Some(host.to_owned());
+        let goes_on = self.run_block(block);
+        self.host = None;
+        goes_on
+    }
+
+    /// Each command must succeed, or the shell ends. On a host, only the shell of this step ends.
     fn run_script(&mut self, script: &str) -> bool {
         let (status, output) = self.run_step(&format!("set -e\n{script}\nset +e"));
-        if status.is_none() {
+        if status != Some(0) {
             self.problems.push(format!("This has failed or not ended:\n{script}\n{output}"));
         }
-        status.is_some()
+        status == Some(0)
     }
 
     /// The page goes on after a wrong output, so that one run shows all of them.
@@ -116,7 +131,11 @@ impl Shell {
         let script = self.dir.join(format!("bin/step-{}", self.step_count));
         let output = script.with_extension("out");
         fs::write(&script, commands).unwrap();
-        let line = format!("source {script:?} < /dev/null > {output:?} 2>&1; echo $?\n");
+        let program = match &self.host {
+            Some(host) => format!("\"$REPOSITORY/tests/tests/readme/hosts\" {host}"),
+            None => "source".to_owned(),
+        };
+        let line = format!("{program} {script:?} < /dev/null > {output:?} 2>&1; echo $?\n");
         let sent = self.child.stdin.as_mut().unwrap().write_all(line.as_bytes());
         let status = sent.ok().and_then(|()| self.statuses.next()?.ok()?.parse().ok());
         (status, String::from_utf8_lossy(&fs::read(output).unwrap_or_default()).into_owned())

@@ -66,7 +66,7 @@ fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
 
 #[test]
 fn each_kind_of_finding_but_the_notices_has_an_alert() {
-    let [page, rules] = ["troubleshooting.md", "monitoring/alerts.yml"]
+    let [page, rules] = ["findings.md", "monitoring/alerts.yml"]
         .map(|it| fs::read_to_string(root().join("docs").join(it)).unwrap());
     let rows = page.lines().filter_map(|it| it.strip_prefix("| `")?.split_once("` |"));
     let kinds: Vec<_> =

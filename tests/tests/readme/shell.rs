@@ -194,6 +194,8 @@ case "$*" in
 'build --release -p tribune-server') ;;
 'run -p tribune-server -- '*) shift 4; exec tribune "$@" ;;
 'run --profile sim -p tribune-sim -- '*) shift 6; exec simulator "$@" ;;
+# For the notices in an image. This script's directory is the first one in the path.
+'metadata '* | 'tree '*) PATH=${PATH#*:} exec cargo "$@" ;;
 *) exit 64 ;;
 esac
 "#;

@@ -12,28 +12,39 @@ from typing import NamedTuple, NoReturn
 
 from harness.load import build_generator
 from harness.plan import DNSPERF, OLD, SYSTEMS, TRIBUNE, Plan, Program, say
-from suites import client, fleet, growth, saved_cache, secure, side_by_side, storm, writers
+from suites import (
+    client,
+    fleet,
+    growth,
+    production,
+    saved_cache,
+    secure,
+    side_by_side,
+    storm,
+    writers,
+)
 
 
 class Section(NamedTuple):
     title: str
     suites: list[str]
     run: Callable[[Plan], None]
-    has_peers: bool = False
+    needs_loadgen: bool = False
 
 
 SECTIONS = {
+    "production": Section("The production set-up", ["production"], production.run),
     "side-by-side": Section(
         "Side by side",
         [*side_by_side.RATE_SUITES, *side_by_side.OTHER_SUITES],
         side_by_side.run,
-        has_peers=True,
+        needs_loadgen=True,
     ),
-    "client": Section("Through a client agent", ["client"], client.run, has_peers=True),
+    "client": Section("Through a client agent", ["client"], client.run, needs_loadgen=True),
     "secure": Section("A secure cluster", ["secure"], secure.run),
     "saved-cache": Section("Saving the cache", ["saved-cache", "large-cache"], saved_cache.run),
     "fleet": Section("A fleet", ["fleet"], fleet.run),
-    "writers": Section("Writers beside watchers", ["writers"], writers.run, has_peers=True),
+    "writers": Section("Writers beside watchers", ["writers"], writers.run, needs_loadgen=True),
     "growth": Section("Growth", list(growth.SUITES), growth.run),
     "storm": Section("A storm", ["storm"], storm.run),
 }
@@ -123,8 +134,8 @@ def main() -> None:
     plan = Plan(names, systems, arguments.rounds, arguments.seconds, arguments.scale)
     sections = [it for it in SECTIONS.values() if any(map(plan.has_suite, it.suites))]
     if not arguments.isolated:
-        if any(it.has_peers for it in sections):
-            name_programs(plan)
+        name_programs(plan)
+        if any(it.needs_loadgen for it in sections):
             build_generator()
         isolate()
     measure(plan, sections)

@@ -1,11 +1,14 @@
 """Starts durable clusters, and waits until they take writes."""
 
 import json
+import subprocess
+import time
+import uuid
 from collections.abc import Sequence
 
 from harness.agent import Agent
 from harness.api import Json
-from harness.errors import until
+from harness.errors import MeasurementError, until
 from harness.peers import Etcd, ZooKeeper
 from harness.plan import CATALOGS, ETCD
 from harness.process import HOSTS, Lab, Process, read
@@ -69,6 +72,47 @@ def join_secure(first: Agent, /, *role: str, **settings: Json) -> Agent:
     agent = Agent(first.lab, next(HOSTS), f"-join-token={token}", *role, **settings)
     agent.log_in(first.token)
     return agent
+
+
+def start_secure_consul(lab: Lab) -> tuple[list[Agent], Agent]:
+    """Starts Consul with what `-secure` sets up: mutual TLS, a gossip key and access control."""
+
+    def consul(*arguments: str) -> str:
+        return subprocess.check_output([lab.system.path, *arguments], cwd=lab.directory, text=True)
+
+    consul("tls", "ca", "create")
+    consul("tls", "cert", "create", "-server")
+    settings: dict[str, Json] = {
+        "encrypt": consul("keygen").strip(),
+        "ca_file": str(lab.directory / "consul-agent-ca.pem"),
+        "cert_file": str(lab.directory / "dc1-server-consul-0.pem"),
+        "key_file": str(lab.directory / "dc1-server-consul-0-key.pem"),
+        "verify_incoming_rpc": True,
+        "verify_outgoing": True,
+        "verify_server_hostname": True,
+        "primary_datacenter": "dc1",
+    }
+    servers = start_servers(lab, 3, str(uuid.uuid4()), **settings)
+    return servers, join(servers[0], **settings)
+
+
+def move_to_follower(client: Agent) -> None:
+    """An agent picks its server at random, and the leader would save it a hop."""
+    for _ in range(20):
+        if asks_follower(client):
+            return
+        client.stop()
+        client.start()
+        client.wait_for_write()
+    raise MeasurementError("the client agent always asks the leader")
+
+
+def asks_follower(client: Agent) -> bool:
+    for _ in range(5):
+        time.sleep(0.01)
+        if client.get("/v1/session/list?stale").headers["X-Consul-LastContact"] != "0":
+            return True
+    return False
 
 
 def wait_for_voters(servers: list[Agent]) -> None:

@@ -1,4 +1,4 @@
-"""Runs the generators: `loadgen` and `dnsperf`."""
+"""Runs the generators: `loadgen`, `tribune bench` and `dnsperf`."""
 
 import json
 import re
@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from harness.agent import Agent
 from harness.api import DNS_PORT
-from harness.plan import DNSPERF, ROOT, TARGET, say
+from harness.plan import DNSPERF, ROOT, TARGET, TRIBUNE, say
 from harness.process import Process
 from harness.server import Server
 from harness.turns import Figures
@@ -48,6 +48,15 @@ def load(
     generator.wait(meanwhile)
     figures: Figures = json.loads(generator.output())
     return figures
+
+
+def bench(agent: Agent, token: str, workload: str, connections: int) -> Figures:
+    """Returns `requests` and `rate`. All systems get the generator of the new binary."""
+    flags = [f"-connections={connections}", f"-duration={agent.lab.plan.seconds}s"]
+    flags += ["-keys=100", "-value-size=256", "-format=json", f"-http-addr={agent.address}"]
+    generator = Process(agent.lab, TRIBUNE.path, "bench", *flags, workload, CONSUL_HTTP_TOKEN=token)
+    [row] = json.loads(generator.output())
+    return {"requests": row["successes"], "rate": row["per_second"]}
 
 
 def create_keys(server: Server, count: int = KEYS) -> None:

@@ -1,12 +1,10 @@
 """What `-secure` costs, through a client agent of three servers."""
 
-import json
-import time
 from functools import partial
 
 from harness.agent import Agent
-from harness.cluster import command, join, start_secure, start_servers
-from harness.errors import MeasurementError
+from harness.cluster import join, move_to_follower, start_secure, start_servers
+from harness.load import bench
 from harness.plan import OLD, RELEASES, Plan
 from harness.process import Lab
 from harness.tables import cell, print_table
@@ -22,33 +20,11 @@ def prepare(lab: Lab) -> Rows:
 
 
 def measure(clients: dict[str, Agent], workload: str) -> Figures:
-    return {name: rate(it, workload) for name, it in clients.items()}
-
-
-def rate(client: Agent, workload: str) -> float:
-    move_to_follower(client)
-    flags = ["-connections=64", "-value-size=256", f"-duration={client.lab.plan.seconds}s"]
-    [row] = json.loads(command(client, "bench", "-format=json", *flags, workload).output())
-    return float(row["per_second"])
-
-
-def move_to_follower(client: Agent) -> None:
-    """An agent picks its server at random, and the leader would save it a hop."""
-    for _ in range(20):
-        if asks_follower(client):
-            return
-        client.stop()
-        client.start()
-        client.wait_for_write()
-    raise MeasurementError("the client agent always asks the leader")
-
-
-def asks_follower(client: Agent) -> bool:
-    for _ in range(5):
-        time.sleep(0.01)
-        if client.get("/v1/session/list?stale").headers["X-Consul-LastContact"] != "0":
-            return True
-    return False
+    rates = {}
+    for name, client in clients.items():
+        move_to_follower(client)
+        rates[name] = bench(client, client.token, workload, connections=64)["rate"]
+    return rates
 
 
 def run(plan: Plan) -> None:

@@ -16,6 +16,8 @@ mod exchange;
 #[doc(hidden)]
 pub mod forwarded;
 mod local_read;
+#[doc(hidden)]
+pub mod relay;
 
 use tribune_acl::Caller;
 use tribune_api::acl::AgentToken;

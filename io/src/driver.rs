@@ -54,6 +54,7 @@ use crate::engine::Engine;
 use crate::entropy::Ids;
 use crate::gossip::{Guard, Kind, Packet, Packets};
 use crate::handle::{AgentHandle, Client, ToAgent};
+use crate::migration::AgentThread;
 use crate::net::Net;
 use crate::observe::log;
 use crate::observe::meter::{CallCounts, RaftTimes};
@@ -239,6 +240,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     /// Runs until the agent stops or the log fails.
     pub async fn run(mut self) -> Stopped {
+        if !self.handle.view().is_server {
+            _ = self.handle.shared().edge.agent_thread.set(AgentThread::current());
+        }
         let mut listening = JoinSet::new();
         for listener in std::mem::take(&mut self.listeners) {
             listening.spawn(self.server.clone().listen(listener));

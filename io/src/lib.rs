@@ -44,6 +44,7 @@ mod http_server;
 pub mod join;
 pub mod limit;
 pub mod memory;
+mod migration;
 pub mod net;
 pub mod observe;
 pub mod platform;

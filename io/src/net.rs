@@ -90,6 +90,12 @@ pub trait Listener: Send + 'static {
 
     /// Returns the local address of this listener.
     fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Returns a connection as a socket of the operating system, if it is plain TCP.
+    #[doc(hidden)]
+    fn into_tcp(stream: Self::Stream) -> Result<TcpStream, Self::Stream> {
+        Err(stream)
+    }
 }
 
 /// The operating system's network.
@@ -195,6 +201,10 @@ impl Listener for TcpListener {
         address.set_ip(address.ip().to_canonical());
         configure(&stream)?;
         Ok((stream, Peer { address }))
+    }
+
+    fn into_tcp(stream: TcpStream) -> Result<TcpStream, TcpStream> {
+        Ok(stream)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

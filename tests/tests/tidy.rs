@@ -427,6 +427,7 @@ const IO_LAYERS: &[&str] = &[
     "throttle",
     "accept",
     "admission",
+    "migration",
     "http_server",
     "disk",
     "tls",

@@ -24,6 +24,7 @@ use crate::backup::downloads::Downloads;
 use crate::clock::Clock;
 use crate::entropy;
 use crate::http_server::Gzip;
+use crate::migration::AgentThread;
 
 #[derive(Debug)]
 pub(crate) struct EdgeState {
@@ -43,6 +44,8 @@ pub(crate) struct EdgeState {
     pub(super) surveys: SharedSurveys,
     /// The DNS settings of the agent, from the start of its driver on.
     pub(super) dns: OnceLock<Settings>,
+    /// Empty at a server, whose thread runs Raft.
+    pub(crate) agent_thread: OnceLock<AgentThread>,
     /// Empty unless the agent serves xDS.
     pub(super) xds: OnceLock<Weak<dyn XdsStatus>>,
 }
@@ -77,6 +80,7 @@ impl EdgeState {
             traffic: Mutex::new(Traffic::new(u64::from_le_bytes(entropy::secret()))),
             surveys: SharedSurveys::default(),
             dns: OnceLock::new(),
+            agent_thread: OnceLock::new(),
             xds: OnceLock::new(),
         }
     }

@@ -17,7 +17,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::task::{Poll, Waker};
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -125,11 +125,13 @@ impl Connection<'_> {
             }
         });
         // All connections would contend for the locks of these channels, so they are polled only to register the waker.
-        let mut is_new = true;
+        // That changes when the connection moves to another thread.
+        let mut registered = Waker::noop().clone();
         poll_fn(|cx| {
             let has_changed =
                 self.stop.has_changed().unwrap_or(true) || shedding.has_changed().unwrap_or(true);
-            if std::mem::take(&mut is_new) || has_changed {
+            if registered.data() != cx.waker().data() || has_changed {
+                registered = cx.waker().clone();
                 closing.as_mut().poll(cx)
             } else {
                 Poll::Pending

@@ -56,6 +56,7 @@ mod portable;
 mod promises;
 mod query;
 mod quota;
+mod relay;
 mod released;
 mod reload;
 mod replication;

@@ -17,6 +17,7 @@ use tribune_api::v1::dns;
 use tribune_api::{acl, cached, flags, traffic};
 use tribune_base::secret::Secret;
 use tribune_core::admission::Origin;
+use tribune_core::request::relay;
 
 use super::head::{Field, Head};
 use super::{response, restore, ui};
@@ -27,6 +28,7 @@ use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
 use crate::edge::traffic::{CountedRequest, OpenRequest};
 use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
+use crate::migration;
 
 /// The body of a request.
 enum Payload {
@@ -61,6 +63,11 @@ pub(super) fn handle(
     let query = head.text(Field::Query);
     let may_wait = route.may_block(query) || route.may_queue(query);
     let response = Box::pin(async move {
+        let body_len = body.size_hint().exact();
+        let relay = match api.agent.shared().edge.agent_thread.get() {
+            Some(thread) => thread.begin(|| is_relayed(&head, &route, body_len, &api)).await,
+            None => None,
+        };
         let (mut _reservation, mut upload) = (None, None);
         let payload = if route.body == BodyFormat::Archive && head.method == Method::Put {
             Payload::Backup(body)
@@ -91,12 +98,24 @@ pub(super) fn handle(
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
         let client = Client { address: from, is_spare, is_body_counted: upload.take().is_some() };
         let answer = respond(&head, route, payload, client, &api).await;
+        match relay {
+            Some(_) if answer.rest.is_some() || answer.response.is_worth_compressing() => {
+                migration::leave().await;
+            }
+            Some(relay) => relay.finish(),
+            None => {}
+        }
         if !is_read {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response::of(answer, &head, headers, &api))
     });
     ResponseFuture { response, may_wait }
+}
+
+fn is_relayed(head: &Head, route: &Route, body_len: Option<u64>, api: &Api) -> bool {
+    let query = head.parameters(head.text(Field::Query));
+    relay::is_relayed(route, head.method, &query, body_len, &api.agent.view().context)
 }
 
 /// Counts a long body from its announcement on, because it takes its memory then.

@@ -7,7 +7,7 @@
 //!
 //! An agent finds the problems of its own machine itself (`own.rs`). Problems between agents follow from the
 //! reports of all servers (`cluster.rs`). No step needs a leader. Servers also watch the services (`services.rs`).
-//! `docs/troubleshooting.md` lists all kinds. `status.rs` joins the findings with the health of the catalog.
+//! `docs/findings.md` lists all kinds. `status.rs` joins the findings with the health of the catalog.
 
 mod backup;
 mod bridge;

@@ -234,7 +234,7 @@ impl Deployment {
             return Some(Verdict::Passed { unhealthy });
         }
         let others = if self.watched().any(Group::is_concerned) {
-            ". The other instances are well"
+            ". The other instances are healthy"
         } else {
             ""
         };
@@ -278,8 +278,10 @@ impl Deployment {
         if NAMED_MAX < shown.len() {
             let all = shown.len();
             shown.retain(|it| !it.is_soaking());
-            parts
-                .push(format!("{} of {all} applications and services are well", all - shown.len()));
+            parts.push(format!(
+                "{} of {all} applications and services are healthy",
+                all - shown.len()
+            ));
         }
         parts.extend(shown.into_iter().take(NAMED_MAX).map(Group::progress));
         let time = self.policy.timing.soak + self.policy.report_expiry;

@@ -355,7 +355,7 @@ impl Group {
         text
     }
 
-    /// How many instances are well.
+    /// How many instances are healthy.
     pub(super) fn finished(&self) -> usize {
         self.present.len() - self.unfinished.len()
     }

@@ -31,7 +31,7 @@ impl Soak {
         }
     }
 
-    /// All instances are well, and have these sessions. Returns whether the soak is over.
+    /// All instances are healthy, and have these sessions. Returns whether the soak is over.
     pub fn observe(&mut self, sessions: BTreeSet<&str>, leader: &str, now: Duration) -> bool {
         self.check(&sessions);
         if self.since.is_none() {

@@ -178,7 +178,7 @@ impl Apply {
                 let exception =
                     format!(", except {unhealthy} that fail their checks and do not count");
                 let exception = if unhealthy == 0 { "" } else { &exception };
-                terminal.line(format!("Success! The instances are well{exception}"));
+                terminal.line(format!("Success! The instances are healthy{exception}"));
                 Ok(())
             }
             Verdict::Unverified(cause) if changes.is_empty() => Err(format!(

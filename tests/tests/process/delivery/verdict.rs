@@ -335,6 +335,6 @@ fn the_progress_of_many_tenants_is_one_sum() {
     let shop = Shop::start();
     let names = String::from_iter((0..200).map(|it| format!("-verify=tenant-{it} ")));
     let deployment = shop.deploy("20", &names);
-    deployment.expect("0 of 200 applications and services are well; tenant-0: ");
+    deployment.expect("0 of 200 applications and services are healthy; tenant-0: ");
     assert!(deployment.log().len() < 2_000, "{}", deployment.log());
 }

@@ -17,6 +17,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tribune_base::time::Duration;
@@ -27,6 +28,8 @@ use crate::admission::lock;
 #[derive(Debug)]
 pub(crate) struct AgentThread {
     runtime: Handle,
+    /// One for each connection that may be there.
+    permits: Semaphore,
     /// The number of [`Relay`] values.
     relays: AtomicUsize,
     started: Instant,
@@ -79,7 +82,8 @@ impl AgentThread {
     /// The thread of the current runtime.
     pub(crate) fn current() -> Self {
         let (relays, busy_until) = Default::default();
-        Self { runtime: Handle::current(), relays, started: Instant::now(), busy_until }
+        let permits = Semaphore::new(CONNECTIONS_MAX);
+        Self { runtime: Handle::current(), permits, relays, started: Instant::now(), busy_until }
     }
 
     /// Begins a request of the current connection. Unless it `is_relayed` beside few others, it continues at the edge.
@@ -112,14 +116,15 @@ impl AgentThread {
             Box::pin(PLACEMENT.scope(Arc::clone(&placement), serve(socket)));
         loop {
             let at_edge = poll_fn(|cx| match connection.as_mut().poll(cx) {
-                Poll::Pending if placement.is_relaying() => Poll::Ready(false),
-                polled => polled.map(|()| true),
+                Poll::Ready(()) => Poll::Ready(None),
+                Poll::Pending if !placement.is_relaying() => Poll::Pending,
+                Poll::Pending => match self.permits.try_acquire() {
+                    Ok(permit) => Poll::Ready(Some(permit)),
+                    Err(_) => Poll::Pending,
+                },
             });
-            let has_ended = at_edge.await;
-            if has_ended {
-                return;
-            }
-            let Some(returned) = self.lend(connection, &placement).await else { return };
+            let Some(_permit) = at_edge.await else { return };
+            let Some(returned) = Box::pin(self.lend(connection, &placement)).await else { return };
             connection = returned;
         }
     }
@@ -228,13 +233,16 @@ impl AsyncWrite for Socket {
 /// After so many relayed requests in a row, a connection moves. One that has a single request would gain nothing.
 const RELAYED_MIN: u8 = 2;
 
+/// The most connections on the agent's thread. If all of them wake at once, gossip waits for about a millisecond.
+const CONNECTIONS_MAX: usize = 64;
+
 /// More relayed requests at once share their wake-ups, and gain more from the threads of the edge.
 const RELAYS_MAX: usize = 8;
 
 /// After such a load, no connection moves for up to this time. Moving back and forth would cost more than it saves.
 const BUSY_SECONDS: u64 = 2;
 
-/// A connection returns after this time, so that few idle ones are there, and none stays at a thread that hangs.
+/// A connection returns after this time, so that idle ones make room, and none stays at a thread that hangs.
 const STAY_MAX: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

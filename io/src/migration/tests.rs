@@ -110,6 +110,18 @@ fn connections_stay_at_the_edge_during_and_just_after_a_load() {
 }
 
 #[test]
+fn further_connections_stay_at_the_edge_until_one_returns() {
+    let agent = Agent::start();
+    let _taken = agent.thread.permits.try_acquire_many(CONNECTIONS_MAX as u32 - 1).unwrap();
+    let (mut last, mut further) = (connect_to_agent_thread(&agent), agent.connect());
+    assert_eq!([RELAYED; 4].map(|it| ask(&mut further, it)), [EDGE; 4]);
+    assert_eq!(ask(&mut last, LONG), EDGE);
+    // A connection can move when it waits, which may be within a request.
+    ask(&mut further, RELAYED);
+    assert_eq!(ask(&mut further, RELAYED), AGENT);
+}
+
+#[test]
 fn a_request_gets_its_response_after_the_agent_has_stopped() {
     let agent = Agent::start();
     let mut client = connect_to_agent_thread(&agent);

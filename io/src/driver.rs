@@ -241,7 +241,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Runs until the agent stops or the log fails.
     pub async fn run(mut self) -> Stopped {
         if !self.handle.view().is_server {
-            _ = self.handle.shared().edge.agent_thread.set(AgentThread::current());
+            _ = self.handle.shared().edge.agent_thread.set(AgentThread::current().into());
         }
         let mut listening = JoinSet::new();
         for listener in std::mem::take(&mut self.listeners) {

@@ -45,7 +45,7 @@ pub(crate) struct EdgeState {
     /// The DNS settings of the agent, from the start of its driver on.
     pub(super) dns: OnceLock<Settings>,
     /// Empty at a server, whose thread runs Raft.
-    pub(crate) agent_thread: OnceLock<AgentThread>,
+    pub(crate) agent_thread: OnceLock<Arc<AgentThread>>,
     /// Empty unless the agent serves xDS.
     pub(super) xds: OnceLock<Weak<dyn XdsStatus>>,
 }

@@ -28,7 +28,7 @@ use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
 use crate::edge::traffic::{CountedRequest, OpenRequest};
 use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
-use crate::migration;
+use crate::migration::{self, Relay};
 
 /// The body of a request.
 enum Payload {
@@ -97,14 +97,7 @@ pub(super) fn handle(
         // Other bodies mean nothing. They are read only because the next request comes after them.
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
         let client = Client { address: from, is_spare, is_body_counted: upload.take().is_some() };
-        let answer = respond(&head, route, payload, client, &api).await;
-        match relay {
-            Some(_) if answer.rest.is_some() || answer.response.is_worth_compressing() => {
-                migration::leave().await;
-            }
-            Some(relay) => relay.finish(),
-            None => {}
-        }
+        let answer = respond(&head, route, payload, client, relay, &api).await;
         if !is_read {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -158,6 +151,7 @@ async fn respond(
     mut route: Route,
     payload: Payload,
     client: Client,
+    relay: Option<Relay<'_>>,
     api: &Arc<Api>,
 ) -> Streamed {
     let admission = &api.agent.protection().admission;
@@ -225,6 +219,13 @@ async fn respond(
     let mut answer = result.unwrap_or_else(|it| Response::from(it).into());
     complete(&mut answer.response, &request, head, api);
     counted.on_response(&route, &answer.response);
+    match relay {
+        Some(_) if answer.rest.is_some() || answer.response.is_worth_compressing() => {
+            migration::leave().await;
+        }
+        Some(relay) => relay.finish(),
+        None => {}
+    }
     answer.rest = answer.rest.map(|it| counted.with_rest(it));
     answer
 }

@@ -55,7 +55,7 @@ where
                 admitted = api.admit(from, true);
             }
             let is_spare = admitted.as_ref().map(|it| it.0.is_spare).map_err(|it| *it);
-            let serving = Box::pin(run::<L>(stream, from, is_spare, api, stop));
+            let serving = run::<L>(stream, from, is_spare, api, stop);
             if admitted.is_ok() {
                 serving.await;
             } else if let Ok(_permit) = refusals.try_acquire() {
@@ -67,19 +67,21 @@ where
 }
 
 /// Serves one connection, on the agent's thread while that is faster.
-async fn run<L: Listener<Stream: Stream>>(
+fn run<L: Listener<Stream: Stream>>(
     stream: L::Stream,
     from: SocketAddr,
     admitted: Result<bool, Refusal>,
     api: Arc<Api>,
     stop: watch::Receiver<bool>,
-) {
-    let agent = api.agent.clone();
-    let serve = |stream| serve(stream, from, admitted, api, stop);
-    match (L::into_tcp(stream), agent.shared().edge.agent_thread.get()) {
-        (Ok(stream), Some(thread)) => thread.run(stream, |it| serve(Box::pin(it))).await,
-        (Ok(stream), None) => Box::pin(serve(Box::pin(stream))).await,
-        (Err(stream), _) => Box::pin(serve(Box::pin(stream))).await,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    let thread = api.agent.shared().edge.agent_thread.get().cloned();
+    let serve = move |stream| serve(stream, from, admitted, api, stop);
+    match (L::into_tcp(stream), thread) {
+        (Ok(stream), Some(thread)) => {
+            Box::pin(async move { thread.run(stream, |it| serve(Box::pin(it))).await })
+        }
+        (Ok(stream), None) => Box::pin(serve(Box::pin(stream))),
+        (Err(stream), _) => Box::pin(serve(Box::pin(stream))),
     }
 }
 

@@ -12,7 +12,7 @@ from harness.errors import MeasurementError, until
 from harness.peers import Etcd, ZooKeeper
 from harness.plan import CATALOGS, ETCD
 from harness.process import HOSTS, Lab, Process, read
-from harness.server import Server
+from harness.server import Server, follower
 
 
 def start_any(lab: Lab, count: int) -> Sequence[Server]:
@@ -93,7 +93,8 @@ def start_secure_consul(lab: Lab) -> tuple[list[Agent], Agent]:
         "primary_datacenter": "dc1",
     }
     servers = start_servers(lab, 3, str(uuid.uuid4()), **settings)
-    return servers, join(servers[0], **settings)
+    # Consul prefers the server that it has joined, also after a restart.
+    return servers, join(follower(servers), **settings)
 
 
 def move_to_follower(client: Agent) -> None:

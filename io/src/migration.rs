@@ -4,7 +4,7 @@
 //! threads takes longer than all other work for the request. So after a few such requests, the connection's task and
 //! its socket move to the agent's thread.
 //!
-//! That thread also answers gossip, so connections return to the edge [before any long work](leave), and under load.
+//! That thread also answers gossip, so connections return to the edge before any long work, and under load.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -63,7 +63,7 @@ pub(crate) struct Socket {
 tokio::task_local!(static PLACEMENT: Arc<Placement>);
 
 /// Moves the current connection to the edge, unless it is there. It stays until its next requests are only relayed.
-pub(crate) async fn leave() {
+async fn leave() {
     let must_wait = |placement: &Arc<Placement>| {
         // Under load, each request comes here, and a write would move this memory between processors.
         if placement.relayed.load(Relaxed) != 0 {
@@ -155,8 +155,11 @@ impl AgentThread {
 }
 
 impl Relay<'_> {
-    /// The request has got a short response.
-    pub(crate) fn finish(self) {
+    /// The request has got its response. A long one is sent from the edge.
+    pub(crate) async fn finish(self, is_long: bool) {
+        if is_long {
+            return leave().await;
+        }
         _ = PLACEMENT.try_with(|it| {
             it.relayed.store(it.relayed.load(Relaxed).saturating_add(1), Relaxed);
         });

@@ -51,7 +51,7 @@ async fn serve(mut socket: Socket, agent: Arc<AgentThread>) {
             }
             // A real request waits for its server here.
             tokio::task::yield_now().await;
-            relay.finish();
+            relay.finish(request == LONG_RESPONSE).await;
         }
         socket.write_all(&thread_letter()).await.unwrap();
     }
@@ -82,8 +82,8 @@ fn connect_to_agent_thread(agent: &Agent) -> std::net::TcpStream {
 fn a_connection_moves_after_relayed_requests_and_returns_before_long_work() {
     let agent = Agent::start();
     let mut client = connect_to_agent_thread(&agent);
-    for _ in 0..100 {
-        let requests = [LONG, RELAYED, LONG, RELAYED, RELAYED, RELAYED];
+    for long in [LONG, LONG_RESPONSE].repeat(50) {
+        let requests = [long, RELAYED, long, RELAYED, RELAYED, RELAYED];
         assert_eq!(requests.map(|it| ask(&mut client, it)), [EDGE, EDGE, EDGE, EDGE, EDGE, AGENT]);
     }
 }
@@ -151,6 +151,7 @@ fn block(runtime: &Runtime) -> mpsc::SyncSender<()> {
 
 const RELAYED: u8 = b'r';
 const LONG: u8 = b'l';
+const LONG_RESPONSE: u8 = b'b';
 /// A relayed request that has two responses, with a timer between them.
 const SLOW: u8 = b's';
 

@@ -28,7 +28,7 @@ use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
 use crate::edge::traffic::{CountedRequest, OpenRequest};
 use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
-use crate::migration::{self, Relay};
+use crate::migration::Relay;
 
 /// The body of a request.
 enum Payload {
@@ -219,12 +219,8 @@ async fn respond(
     let mut answer = result.unwrap_or_else(|it| Response::from(it).into());
     complete(&mut answer.response, &request, head, api);
     counted.on_response(&route, &answer.response);
-    match relay {
-        Some(_) if answer.rest.is_some() || answer.response.is_worth_compressing() => {
-            migration::leave().await;
-        }
-        Some(relay) => relay.finish(),
-        None => {}
+    if let Some(relay) = relay {
+        relay.finish(answer.rest.is_some() || answer.response.is_worth_compressing()).await;
     }
     answer.rest = answer.rest.map(|it| counted.with_rest(it));
     answer

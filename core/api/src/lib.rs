@@ -102,4 +102,6 @@ pub use self::v1::{
     history, internal, keyring, kv, login, openapi, operator, peerings, query, replication,
     session, snapshot, txn, ui,
 };
+#[doc(hidden)]
+pub use self::wire::parameter::pairs as query_pairs;
 pub use self::wire::{error, http};

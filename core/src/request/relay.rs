@@ -4,6 +4,7 @@ use tribune_api::endpoint::{Kind, Route};
 use tribune_api::http::Method;
 use tribune_api::memory::CONNECTION_LEN;
 use tribune_api::plan::Context;
+use tribune_api::query_pairs;
 
 /// Whether a client agent relays such a request, with little work and without a wait for a change. `body_len` is `None`
 /// if the client has not announced it. In doubt, the answer is no.
@@ -17,11 +18,10 @@ pub fn is_relayed(
     // With this setting, the agent renders plain lookups itself.
     let is_lookup =
         route.cached.is_some() && method == Method::Get && context.discovery_max_stale.is_zero();
-    let mut names = query.split('&').map(|it| it.split_once('=').map_or(it, |it| it.0));
     (route.kind == Kind::Key || is_lookup)
         && body_len.is_some_and(|it| it <= CONNECTION_LEN as u64)
         && query.len() <= QUERY_LEN_MAX
-        && names.all(|it| it.is_empty() || PARAMETERS.contains(&it))
+        && query_pairs(query).all(|(name, _)| PARAMETERS.contains(&name))
 }
 
 /// The parameters that leave all work to the server, unlike `stale`, `cached`, `index` or `filter`.
@@ -61,6 +61,8 @@ fn a_request_is_relayed_unless_the_agent_may_render_parse_or_wait() {
         (Method::Get, "/v1/health/service/web?cached", Some(0), false),
         (Method::Get, "/v1/health/service/web?%73tale", Some(0), false),
         (Method::Get, "/v1/health/service/web?filter=a", Some(0), false),
+        (Method::Get, "/v1/health/service/web?tag=a;stale", Some(0), false),
+        (Method::Get, "/v1/kv/a?raw=1;index=7", Some(0), false),
         (Method::Put, "/v1/txn", Some(256), false),
         (Method::Get, "/v1/agent/services", Some(0), false),
         (Method::Get, "/ui/services", Some(0), false),

@@ -16,7 +16,7 @@ pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
 }
 
 /// The names and values as they were sent.
-pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+pub fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     // Old scripts separate parameters by semicolons, as HTML 4 recommends in appendix B.2.2.
     let pairs = query.split(['&', ';']).filter(|it| !it.is_empty());
     pairs.map(|it| it.split_once('=').unwrap_or((it, "")))

@@ -114,8 +114,8 @@ pub struct KvReplication {
 
 impl Config {
     fn is_for_other_datacenter(&self, request: &tribune_api::http::OwnedRequest) -> bool {
-        let named = request.query.split('&').find_map(|it| it.strip_prefix("dc="));
-        named.is_some_and(|it| !it.is_empty() && it != self.datacenter)
+        let named = tribune_api::query_pairs(&request.query).find(|it| it.0 == "dc");
+        named.is_some_and(|(_, it)| !it.is_empty() && it != self.datacenter)
     }
 
     /// The address of this agent in the LAN pool.

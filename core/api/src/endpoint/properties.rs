@@ -1,6 +1,7 @@
 //! What the table of endpoints says about a request before it is planned.
 
 use crate::traffic::Targets;
+use crate::wire::parameter;
 
 /// How an agent treats the requests for an endpoint. Most endpoints have the [default](Self::DEFAULT).
 #[derive(Clone, Copy, Debug)]
@@ -162,7 +163,7 @@ impl Properties {
 
     /// Whether a request with these parameters looks like a blocking query or a stream.
     pub fn may_block(&self, query: &str) -> bool {
-        let mut parameters = query.split('&').filter_map(|it| it.split_once('='));
+        let mut parameters = parameter::pairs(query);
         self.always_blocks
             || parameters
                 .any(|it| matches!(it, ("index" | "hash", value) if !matches!(value, "" | "0")))

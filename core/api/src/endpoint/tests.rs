@@ -167,3 +167,14 @@ fn a_plain_path_needs_no_other_check() {
 
 const UNPRINTABLE: &str =
     "400 The path has a control character, an invisible character, or a space other than U+0020";
+
+#[test]
+fn a_blocking_query_is_recognised_with_either_separator() {
+    let route = Route::of(Method::Get, "/v1/kv/a");
+    for query in ["index=7", "raw&index=7", "raw;index=7"] {
+        assert!(route.may_block(query), "{query}");
+    }
+    for query in ["", "index", "index=", "index=0;raw", "raw;windex=7"] {
+        assert!(!route.may_block(query), "{query}");
+    }
+}

@@ -5,6 +5,7 @@ use std::env::consts::{ARCH, OS};
 use std::path::Path;
 use std::{fs, io};
 
+use rustix::fs::StatVfs;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 use tribune_api::agent::{DiskSpace, Resources};
@@ -89,18 +90,32 @@ pub fn process_identity(pid: u64) -> String {
 pub fn memory_use() -> io::Result<f64> {
     let info = read_proc("meminfo").filter(|it| it.contains("MemAvailable"));
     let info = info.ok_or_else(|| io::Error::other("/proc/meminfo does not tell"))?;
-    Ok(memory(&info)["usedPercent"].as_f64().unwrap_or_default())
+    Ok(memory_percent(&info))
 }
 
 /// The used share of the space or of the inodes of a file system, whichever is greater, in percent.
 #[doc(hidden)]
 pub fn disk_use(path: &Path) -> io::Result<f64> {
-    let disk = disk(path)?;
-    if disk["total"] == 0 {
+    let disk = rustix::fs::statvfs(path)?;
+    if disk.f_blocks == 0 {
         return Err(io::Error::other("its file system has no size"));
     }
-    let share = |name: &str| disk[name].as_f64().unwrap_or_default();
-    Ok(share("usedPercent").max(share("inodesUsedPercent")))
+    Ok(space_percent(&disk).max(inodes_percent(&disk)))
+}
+
+fn memory_percent(info: &str) -> f64 {
+    let total = number(info, "MemTotal");
+    percent(total.saturating_sub(number(info, "MemAvailable")), total)
+}
+
+/// As in `df`, the blocks that are reserved for root do not count.
+fn space_percent(disk: &StatVfs) -> f64 {
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    percent(used, used + disk.f_bavail)
+}
+
+fn inodes_percent(disk: &StatVfs) -> f64 {
+    percent(disk.f_files.saturating_sub(disk.f_ffree), disk.f_files)
 }
 
 fn memory(info: &str) -> Value {
@@ -108,7 +123,7 @@ fn memory(info: &str) -> Value {
     let (total, available) = (bytes("MemTotal"), bytes("MemAvailable"));
     let used = total.saturating_sub(available);
     let mut memory = json!({
-        "total": total, "available": available, "used": used, "usedPercent": percent(used, total),
+        "total": total, "available": available, "used": used, "usedPercent": memory_percent(info),
         "free": bytes("MemFree"),
     });
     for name in
@@ -152,9 +167,9 @@ fn disk(path: &Path) -> io::Result<Value> {
         (it.f_blocks.saturating_sub(it.f_bfree), it.f_files.saturating_sub(it.f_ffree));
     Ok(json!({
         "path": path.to_string_lossy(), "total": bytes(it.f_blocks), "free": bytes(it.f_bavail),
-        "used": bytes(used), "usedPercent": percent(used, used + it.f_bavail),
+        "used": bytes(used), "usedPercent": space_percent(&it),
         "inodesTotal": it.f_files, "inodesUsed": inodes, "inodesFree": it.f_ffree,
-        "inodesUsedPercent": percent(inodes, it.f_files),
+        "inodesUsedPercent": inodes_percent(&it),
     }))
 }
 

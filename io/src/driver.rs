@@ -43,6 +43,7 @@ use upload::UploadReservation;
 
 pub use crate::disk::storage::Storage;
 
+use crate::affinity::AgentThread;
 use crate::check::{alias, docker};
 use crate::clock::Clock;
 use crate::disk::raft_log;
@@ -54,7 +55,6 @@ use crate::engine::Engine;
 use crate::entropy::Ids;
 use crate::gossip::{Guard, Kind, Packet, Packets};
 use crate::handle::{AgentHandle, Client, ToAgent};
-use crate::migration::AgentThread;
 use crate::net::Net;
 use crate::observe::log;
 use crate::observe::meter::{CallCounts, RaftTimes};

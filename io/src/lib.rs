@@ -27,6 +27,7 @@
 mod accept;
 mod address;
 mod admission;
+mod affinity;
 pub mod backup;
 pub mod check;
 pub mod clock;
@@ -44,7 +45,6 @@ mod http_server;
 pub mod join;
 pub mod limit;
 pub mod memory;
-mod migration;
 pub mod net;
 pub mod observe;
 pub mod platform;

@@ -427,7 +427,7 @@ const IO_LAYERS: &[&str] = &[
     "throttle",
     "accept",
     "admission",
-    "migration",
+    "affinity",
     "http_server",
     "disk",
     "tls",

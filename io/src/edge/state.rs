@@ -20,11 +20,11 @@ use super::fallback::{ChangeListener, Fallback};
 use super::login::verifier::Verifier;
 use super::shared_surveys::SharedSurveys;
 use crate::admission::{CostlyReads, MemoryBudget};
+use crate::affinity::AgentThread;
 use crate::backup::downloads::Downloads;
 use crate::clock::Clock;
 use crate::entropy;
 use crate::http_server::Gzip;
-use crate::migration::AgentThread;
 
 #[derive(Debug)]
 pub(crate) struct EdgeState {

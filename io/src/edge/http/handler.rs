@@ -22,13 +22,13 @@ use tribune_core::request::relay;
 use super::head::{Field, Head};
 use super::{response, restore, ui};
 use crate::admission::lock;
+use crate::affinity::Relay;
 use crate::edge::api::Api;
 use crate::edge::client;
 use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
 use crate::edge::traffic::{CountedRequest, OpenRequest};
 use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
-use crate::migration::Relay;
 
 /// The body of a request.
 enum Payload {

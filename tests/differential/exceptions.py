@@ -245,6 +245,18 @@ def _(step: Step, consul: Cluster) -> bool:
     return False
 
 
+@omits("Checks of a changed service")
+def _(step: Step, consul: Cluster) -> bool:
+    """An agent keeps the old name even when the catalog has the new one."""
+    if not step.token or not step.target.startswith("/v1/agent/"):
+        return False
+    services = consul.manage("GET", "/v1/agent/services")
+    return any(
+        it["ServiceID"] in services and services[it["ServiceID"]]["Service"] != it["ServiceName"]
+        for it in consul.manage("GET", "/v1/agent/checks").values()
+    )
+
+
 @omits("Weights with `IgnoreCheckIDs`")
 def _(step: Step, consul: Cluster) -> bool:
     named = re.match(r"SRV (\w+)\.query", step.target)

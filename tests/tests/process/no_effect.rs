@@ -29,6 +29,7 @@ const ABSENT: &[(&str, i32, &str)] = &[
     ("event -name=a -node=none", 0, "-node matches nothing"),
     ("event -name=a -service=none", 0, "-service matches nothing"),
     ("evict none", 1, "none"),
+    ("evict none", 1, "`tribune cluster-key status` lists"),
     ("flags import empty.json", 0, "nothing was imported"),
     ("force-leave none", 1, "No node found"),
     ("force-leave c1", 0, "listed as alive"),

@@ -210,6 +210,9 @@ fn for_refusal(reason: &str, has_token: bool) -> Option<String> {
         "`tribune kv history` lists the versions that are left. Choose a later moment, or fewer keys."
     } else if has(&["must run against a server"]) {
         "Name a server in -http-addr. `tribune members` lists them."
+    } else if has(&["no valid certificate of the cluster's own CA"]) {
+        "`tribune cluster-key status` lists the nodes that the servers know. After the loss of all servers, a \
+         client agent is unknown until it renews its certificate, which takes up to 36 hours."
     } else if has(&["No path to datacenter"]) {
         "`tribune catalog datacenters` lists the names for -datacenter."
     } else {

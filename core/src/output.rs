@@ -124,7 +124,8 @@ pub enum Output {
     /// Evaluate a query once, and send the answer to all clients that wait for it. Report the end as
     /// [`Rendered`](crate::Input::Rendered) or [`Unchanged`](crate::Input::Unchanged).
     Render(RenderJob),
-    /// Write a snapshot to the disk, and then report [`SnapshotSaved`](crate::Input::SnapshotSaved).
+    /// Write a snapshot to the disk, and then report [`SnapshotSaved`](crate::Input::SnapshotSaved). An earlier one that is
+    /// still being written is no longer needed.
     SaveSnapshot {
         /// The last entry in the snapshot, and the configuration there.
         meta: SnapshotMeta,

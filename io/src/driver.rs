@@ -118,6 +118,8 @@ pub struct Driver<W, S, C, N: Net> {
     upload: UploadReservation,
     /// The last task that was started to save the cache.
     saving_cache: Option<JoinHandle<()>>,
+    /// The last task that was started to save a snapshot.
+    saving_snapshot: Option<JoinHandle<()>>,
 }
 
 /// The components of a [`Driver`], except its agent.
@@ -226,6 +228,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             origins: calls::Origins::new(),
             upload: UploadReservation::default(),
             saving_cache: None,
+            saving_snapshot: None,
         };
         if let Some(answers) = answers {
             driver.restore_answers(answers);
@@ -708,10 +711,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         });
     }
 
-    fn save_snapshot(&self, meta: SnapshotMeta, snapshot: Snapshot) {
+    fn save_snapshot(&mut self, meta: SnapshotMeta, snapshot: Snapshot) {
         let (storage, messages) = (self.storage.clone(), self.messages());
         let (handle, start) = (self.handle.clone(), self.clock.now());
-        self.edge.spawn(async move {
+        let task = self.edge.spawn(async move {
             // The log keeps all entries until the snapshot is saved.
             let len = loop {
                 match storage.save_snapshot(meta.clone(), snapshot.clone()).await {
@@ -723,6 +726,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             handle.meter().time(Timer::RaftSnapshot, handle.now().since(start));
             let _ = messages.send(ToAgent::Report(Input::SnapshotSaved { meta, len }));
         });
+        if let Some(earlier) = self.saving_snapshot.replace(task) {
+            earlier.abort();
+        }
     }
 
     fn messages(&self) -> mpsc::UnboundedSender<ToAgent> {

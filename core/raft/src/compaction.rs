@@ -52,7 +52,7 @@ pub(crate) struct Compaction {
 
 impl Node {
     /// Confirms that the snapshot of [`Output::TakeSnapshot`] is durable. It has `len` bytes. A snapshot
-    /// that is older than the last one has no effect.
+    /// that is older than the last one, or than the log in memory, has no effect.
     ///
     /// # Panics
     ///
@@ -63,12 +63,23 @@ impl Node {
         if self.compaction.taking.is_some_and(|it| it.index <= meta.last.index) {
             self.compaction.taking = None;
         }
-        if self.snapshot.last.index < meta.last.index {
+        // The log starts after a snapshot in progress only if a later one is being saved.
+        if self.snapshot.last.index < meta.last.index && self.log.base().index <= meta.last.index {
             assert!(self.log.contains(meta.last), "the snapshot disagrees with the log");
             self.set_snapshot(meta, len);
             self.discard_log();
         }
         self.check_invariants();
+    }
+
+    /// Asks for a snapshot of the current state in place of the one that the caller is saving, if there is one. The caller
+    /// may then abandon the earlier one, and memory need not keep the entries between the two.
+    #[doc(hidden)]
+    pub fn restart_snapshot(&mut self) {
+        if let Some(earlier) = self.compaction.taking.take_if(|it| it.index < self.commit) {
+            self.take_snapshot();
+            self.compaction.taking.get_or_insert(earlier);
+        }
     }
 
     /// Records the last durable snapshot.

@@ -90,7 +90,7 @@ impl Cluster {
     /// * `change ID add-non-voter|add-voter|promote|demote|remove MEMBER`
     ///
     /// Snapshots: `saved ID TERM/INDEX [LEN]`, `piece ID TO OFFSET TEXT [done]`, `gone ID TO`,
-    /// `written ID TERM/INDEX END`, `installed ID TERM/INDEX`.
+    /// `written ID TERM/INDEX END`, `installed ID TERM/INDEX`, `restart-snapshot ID`.
     ///
     /// Inspection: `state`, `repairing`, `peers ID`, `lease ID`, `timer ID` (the time until the next deadline),
     /// `freshness ID`, `log ID` (on disk), `members ID`.
@@ -211,6 +211,7 @@ impl Cluster {
         let (now, at) = (self.now, id(words[1]));
         let server = self.servers.get_mut(&at).unwrap();
         match words[0] {
+            "restart-snapshot" => server.node.restart_snapshot(),
             "saved" | "installed" => {
                 let last = log_id(words[2]);
                 let configuration = server.node.configuration().clone();

@@ -6,7 +6,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_raft::{self as raft, Payload, Role};
 use tribune_state::acl::Revision;
 use tribune_state::receipt::Fate;
-use tribune_state::{Outcome, Store};
+use tribune_state::{Outcome, Snapshot, Store};
 
 use super::consensus::LeaderClock;
 use super::leadership::Leadership;
@@ -119,7 +119,11 @@ impl Server {
                     let kept = proposed.and_then(|it| Some((it.envelope, it.entry?)));
                     // Only a proposer needs the rows of a transaction. They may have grown since its admission.
                     let results = proposer.map(|_| answer_max);
+                    let upload_size = self.replica.view().upload_size();
                     let (fate, applied) = self.replica.apply(entry.id, (&commands, kept), results);
+                    if has_ended_large_upload(self.replica.view(), upload_size) {
+                        self.consensus.update(cx, |raft, _| raft.restart_snapshot());
+                    }
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
                         self.publisher.on_change(self.replica.view(), topic);
@@ -274,4 +278,10 @@ impl Server {
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
     }
+}
+
+/// Whether the upload of a backup has ended, which had `upload_size` before the last entry. A snapshot in progress would keep
+/// it in memory, with the rows that it has replaced. Small uploads do not count, or a series of them could prevent all snapshots.
+fn has_ended_large_upload(state: &Snapshot, upload_size: usize) -> bool {
+    state.upload_size() < upload_size && state.size() / 4 <= upload_size
 }

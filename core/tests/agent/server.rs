@@ -13,7 +13,7 @@ use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::{
-    Agent, Answer, Call, Input, Output, RenderJob, Rendered, RequestId, Restored, Uncached,
+    Agent, Answer, Call, Config, Input, Output, RenderJob, Rendered, RequestId, Restored, Uncached,
 };
 use tribune_raft::PersistSeq;
 use tribune_state::restore::{self, Part};
@@ -27,6 +27,8 @@ struct Server {
     writes: VecDeque<PersistSeq>,
     replies: BTreeMap<RequestId, Response>,
     jobs: Vec<RenderJob>,
+    /// The last entry of each snapshot that the server has asked for.
+    snapshots: Vec<Index>,
     next_id: u64,
     /// Registrations do not become durable.
     slow_files: bool,
@@ -35,7 +37,12 @@ struct Server {
 impl Server {
     /// Starts a server. It is not the leader until its first log writes are flushed.
     fn start() -> Self {
-        let config = server_config("n1", NodeId(Uuid(1)), "127.0.0.1", "dc1");
+        Self::start_with(|_| {})
+    }
+
+    fn start_with(configure: fn(&mut Config)) -> Self {
+        let mut config = server_config("n1", NodeId(Uuid(1)), "127.0.0.1", "dc1");
+        configure(&mut config);
         let agent =
             Agent::start(config, Restored::default(), crate::world::plain_start(1, Instant::START))
                 .agent;
@@ -45,6 +52,7 @@ impl Server {
             writes: VecDeque::new(),
             replies: BTreeMap::new(),
             jobs: Vec::new(),
+            snapshots: Vec::new(),
             next_id: 0,
             slow_files: false,
         };
@@ -101,6 +109,7 @@ impl Server {
                     assert_eq!(before, None, "{id:?} was answered twice");
                 }
                 Output::Render(job) => self.jobs.push(job),
+                Output::SaveSnapshot { meta, .. } => self.snapshots.push(meta.last.index),
                 Output::Save { seq, .. } if !self.slow_files => {
                     self.agent.handle(self.now, Input::Saved(seq));
                 }
@@ -111,7 +120,6 @@ impl Server {
                 | Output::Call { .. }
                 | Output::CancelCall { .. }
                 | Output::Respond { .. }
-                | Output::SaveSnapshot { .. }
                 | Output::Probe { .. }
                 | Output::ForgetLog { .. }
                 | Output::RunCheck { .. }
@@ -285,6 +293,42 @@ fn a_client_that_follows_changes_learns_of_a_restore_right_before_a_change() {
     let last = server.writes.pop_back().unwrap();
     server.input(Input::Persisted(last));
     assert_eq!(server.render().1.status, 410);
+}
+
+#[test]
+fn only_the_end_of_a_large_upload_restarts_a_snapshot_in_progress() {
+    let mut server = Server::start_with(|it| it.raft.snapshot_bytes_max = 5_000);
+    server.flush();
+    let chunk = |server: &Server| server.agent.view().snapshot.to_backup().to_chunks().remove(0);
+    server.put("a", "1");
+    server.flush();
+    let small = chunk(&server);
+    server.ask(write_call(kv_set("b", &"x".repeat(40_000))));
+    server.flush();
+    let large = chunk(&server);
+    assert_eq!(server.snapshots.len(), 1);
+
+    let id = Uuid(7);
+    let upload =
+        |id, bytes: &Bytes| restore::Command::Chunk { id, number: 0, bytes: bytes.clone() };
+    let steps = [
+        (upload(Uuid(1), &small), false),
+        (restore::Command::Commit { id: Uuid(1), parts: vec![Part::Query] }, false),
+        (upload(id, &large), false),
+        (restore::Command::Abort(id), true),
+        (upload(id, &large), false),
+        (upload(Uuid(2), &small), true),
+        (upload(id, &large), false),
+        (restore::Command::Commit { id, parts: vec![Part::Kv] }, true),
+    ];
+    for (n, (command, restarts)) in steps.into_iter().enumerate() {
+        server.snapshots.clear();
+        let request = server.ask(write_call(command.into()));
+        server.flush();
+        assert_eq!(server.replies[&request].status, 200, "step {n}");
+        let last = server.agent.view().snapshot.log_index();
+        assert_eq!(server.snapshots, Vec::from_iter(restarts.then_some(last)), "step {n}");
+    }
 }
 
 #[test]

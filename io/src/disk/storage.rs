@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
+use tokio::sync::oneshot;
 use tribune_base::cbor;
 use tribune_base::id::LogId;
 use tribune_core::comparison::{HashJob, StateHash};
@@ -14,7 +15,8 @@ use tribune_raft::SnapshotMeta;
 use tribune_state::{Snapshot, Store};
 
 use crate::clock;
-use crate::disk::{private, snapshot};
+use crate::disk::private;
+use crate::disk::snapshot::{self, WriteChunk};
 
 /// The files of an agent besides its log.
 pub trait Storage: Clone + Send + Sync + 'static {
@@ -40,7 +42,8 @@ pub trait Storage: Clone + Send + Sync + 'static {
         }
     }
 
-    /// Writes a snapshot, and returns its size in bytes when it is durable.
+    /// Writes a snapshot, and returns its size in bytes when it is durable. If the future is dropped, the snapshot is
+    /// saved completely or not at all.
     fn save_snapshot(
         &self,
         meta: SnapshotMeta,
@@ -192,11 +195,18 @@ impl Storage for FileStorage {
 
     async fn save_snapshot(&self, meta: SnapshotMeta, state: Snapshot) -> io::Result<u64> {
         let dir = self.dir.join(SNAPSHOTS);
-        blocking(move || {
-            let configuration = cbor::encode(&meta.configuration);
-            snapshot::save(&dir, configuration, meta.last, |write| state.save(write))
-        })
-        .await
+        let (caller, _waiting) = oneshot::channel::<()>();
+        // The writing thread frees the state after its last chunk, or as soon as the caller has dropped this future.
+        let write_state = move |write: WriteChunk<'_>| {
+            state.save(|chunk| {
+                if caller.is_closed() {
+                    return Err(io::Error::other("the snapshot was abandoned"));
+                }
+                write(chunk)
+            })
+        };
+        let configuration = cbor::encode(&meta.configuration);
+        blocking(move || snapshot::save(&dir, configuration, meta.last, write_state)).await
     }
 
     async fn read_snapshot(
@@ -343,3 +353,25 @@ pub const SNAPSHOTS: &str = "raft/snapshots";
 
 /// The suffix of a file that is not complete yet.
 const UNFINISHED: &str = ".tmp";
+
+#[test]
+fn an_abandoned_snapshot_leaves_no_file() {
+    use std::task::{Context, Waker};
+
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+    let (runtime, dir) = (runtime.unwrap(), tempfile::tempdir().unwrap());
+    let storage = FileStorage::new(dir.path());
+    let save = || Box::pin(storage.save_snapshot(SnapshotMeta::default(), Snapshot::default()));
+    let file_count = || fs::read_dir(dir.path().join(SNAPSHOTS)).unwrap().count();
+    runtime.block_on(async {
+        // The only thread is busy until the future is dropped.
+        let (busy, dropped) = oneshot::channel::<()>();
+        tokio::task::spawn_blocking(|| dropped.blocking_recv());
+        assert!(save().as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(busy);
+        blocking(|| Ok(())).await.unwrap();
+        assert_eq!(file_count(), 0);
+        save().await.unwrap();
+        assert_eq!(file_count(), 1);
+    });
+}

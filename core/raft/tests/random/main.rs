@@ -44,6 +44,15 @@ fn committed_entries_are_on_the_disks_of_a_quorum() {
     }
 }
 
+/// The disk is slow, and completes the earlier and the later snapshots in any order.
+#[test]
+fn snapshots_in_progress_can_be_restarted() {
+    for seed in seeds(10) {
+        let disk_max = Duration::from_millis(300);
+        run(seed, Faults { snapshot_restart: 300, disk_max, ..Faults::swarm(seed) });
+    }
+}
+
 /// Many elections at the same time, and many transfers of leadership.
 #[test]
 fn a_contested_election_has_one_winner() {

@@ -28,6 +28,8 @@ pub(crate) struct Faults {
     pub(crate) pause: u64,
     pub(crate) partition: u64,
     pub(crate) transfer: u64,
+    /// Commits after which the caller wants a newer snapshot than the one that it is saving.
+    pub(crate) snapshot_restart: u64,
     /// Probes that are refused in any case, as by a firewall.
     pub(crate) false_refusal: u64,
     pub(crate) timings: [Timing; 5],
@@ -50,6 +52,7 @@ impl Faults {
             pause: 0,
             partition: 0,
             transfer: 0,
+            snapshot_restart: 0,
             false_refusal: 0,
             timings: [Timing::Plain; 5],
             changes: false,
@@ -458,6 +461,10 @@ impl World {
                 self.oracle.on_commits(id, server.node.as_ref().unwrap(), &entries);
                 for entry in entries {
                     self.commit(id, entry);
+                }
+                let chance = self.faults.snapshot_restart;
+                if chance != 0 && self.rng.chance(chance, 1_000) {
+                    self.servers.get_mut(&id).unwrap().node.as_mut().unwrap().restart_snapshot();
                 }
             }
             Output::ReadReady { id: read, index } => {

@@ -550,8 +550,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let version = self.agent.version();
         if self.version != Some(version) {
             self.version = Some(version);
-            let view = Arc::new(self.agent.view());
+            let mut view = self.agent.view();
             self.upload.update(&view.snapshot, self.handle.budget());
+            view.snapshot.remove_upload();
             self.handle.publish(view);
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());

@@ -286,10 +286,15 @@ impl Agent {
 
     /// Simulates a slow disk. This needs `strace` and the privilege to trace the process.
     pub fn delay_flushes(&mut self, delay: Duration) {
-        let id = self.pid().to_string();
-        let inject = format!("--inject=fsync,fdatasync:delay_exit={}", delay.as_micros());
+        self.delay_calls("fsync,fdatasync", delay);
+    }
+
+    /// The same for the system calls that `calls` selects, in the syntax of `strace`.
+    pub fn delay_calls(&mut self, calls: &str, delay: Duration) {
+        let (id, trace) = (self.pid().to_string(), format!("--trace={calls}"));
+        let inject = format!("--inject={calls}:delay_exit={}", delay.as_micros());
         let mut strace = clean_command("strace");
-        strace.args(["-qf", "-o/dev/null", "--trace=fsync,fdatasync", &inject, "-p", &id]);
+        strace.args(["-qf", "-o/dev/null", &trace, &inject, "-p", &id]);
         self.tracer = Some(strace.spawn().expect("`strace` is installed"));
     }
 

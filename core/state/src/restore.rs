@@ -269,6 +269,12 @@ impl Snapshot {
         Self { restore, source, receipts: None, format, ..self.clone() }
     }
 
+    /// Removes the upload in progress from a state for readers. They cannot see it, and would keep it in memory after its end.
+    #[doc(hidden)]
+    pub fn remove_upload(&mut self) {
+        self.restore.upload = None;
+    }
+
     /// The [size](Self::size) of the rows of a backup that is being uploaded.
     pub fn upload_size(&self) -> usize {
         self.restore.upload_size()

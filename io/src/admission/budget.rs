@@ -282,7 +282,11 @@ impl MemoryBudget {
         }
     }
 
-    #[cfg(test)]
+    /// The size of the rows that restores hold besides the state. They reserve as much again for their chunks.
+    pub(crate) fn upload_size(&self) -> usize {
+        self.used(Purpose::Restore) / 2
+    }
+
     pub(crate) fn used(&self, purpose: Purpose) -> usize {
         self.ask(|it, _| it.ledger().used(purpose))
     }

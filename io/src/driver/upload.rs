@@ -39,7 +39,7 @@ impl UploadReservation {
     }
 }
 
-/// Readers of earlier states, such as the writer of a snapshot, keep an upload after its end.
+/// The writer of a snapshot keeps an upload after its end.
 async fn release_when_freed((_reservation, life): (Reservation, Weak<()>)) {
     while life.strong_count() != 0 {
         sleep(CHECK).await;

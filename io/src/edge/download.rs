@@ -58,13 +58,12 @@ async fn give_way(agent: AgentHandle, id: Uuid, index: Index) {
     let (budget, downloads) = (agent.budget(), &agent.shared().edge.downloads);
     let mark = budget.mark();
     while downloads.lock().get(&id).is_some_and(|it| !it.is_closed()) {
-        let state = agent.view().snapshot.clone();
         // The first restore replaces no row before its end.
-        let upload_size = if state.restored_at() <= index { 0 } else { state.upload_size() };
+        let is_restored = index < agent.view().snapshot.restored_at();
+        let upload_size = if is_restored { budget.upload_size() } else { 0 };
         if budget.ask(|it, now| it.drops_backup(now, mark, upload_size)) {
             downloads.lock().remove(&id);
         }
-        drop(state);
         sleep(WAIT_MAX / 4).await;
     }
 }

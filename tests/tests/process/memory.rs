@@ -553,12 +553,15 @@ fn a_health_update_waits_for_a_busy_disk() {
     server.end_flush_delay();
 }
 
-/// The states have no key in common, and each fills the quota with values of one length.
+/// The states have no key in common, and each fills the quota with values of one length. One follower takes longer for a
+/// Raft snapshot than for several restores.
 #[test]
-#[ignore = "needs a release build: use tests/check-release load"]
+#[ignore = "needs a release build and strace: use tests/check-release load"]
 fn a_restore_that_fits_the_quota_ends_no_server() {
     let mut all = Datacenter::start_with(Mode::Secure, configure);
-    let leader = &all.servers[all.leader()];
+    let leader = all.leader();
+    all.servers[(leader + 1) % 3].delay_calls("/^rename", Duration::from_secs(10));
+    let leader = &all.servers[leader];
     let fill = |folder: &str, len: usize| {
         assert_eq!(leader.call("DELETE", "/v1/kv/t/?recurse", b"").status, 200);
         let (caller, mut count, step) = (leader.caller(), 0, (400_000 / len).min(128));

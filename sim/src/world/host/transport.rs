@@ -257,7 +257,7 @@ impl World {
             }
             Traffic::Response { id, result } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));
-                self.oracles.of(n).entropy.on_response(n, &result);
+                self.oracles.of(n).entropy.on_response(n, id.call, &result);
                 Input::Response { id: id.call, result: *result }
             }
             Traffic::Cancel(id) => {

@@ -271,24 +271,27 @@ impl SimClient {
             let id = if target == dc { "MD-2" } else { "MD-5" };
             self.check(id, response.is_ok(), || what.clone());
         }
+        // Only a client agent repeats answers, until it restarts.
+        let is_client = self.all.agents(dc).iter().any(|it| it == host);
+        let earlier = asked.get(&key).copied().filter(|_| is_client);
+        let repeated = earlier.filter(|_| LAST_ANSWER_AFTER <= took);
         if forecast.is_unreachable_since(dc, target, begin) {
-            // Only a client agent repeats answers, until it restarts.
-            let is_client = self.all.agents(dc).iter().any(|it| it == host);
-            match asked.get(&key).filter(|_| is_client) {
+            match earlier {
                 None => self.check("MD-2", response.is_err(), || {
                     format!("{what}: a response, although the datacenter is unreachable")
                 }),
-                Some(Some(at)) if forecast.is_working_since(dc, *at) => {
+                Some(Some(at)) if forecast.is_working_since(dc, at) => {
                     self.check("MD-2", response.is_ok(), || format!("{what}: not the last answer"));
                 }
                 Some(_) => {}
             }
-        } else {
+        } else if repeated.is_none() {
             let exists = is_reachable && response.as_ref().is_ok_and(|it| !it.is_empty());
             asked.insert(key, exists.then_some(begin));
         }
         if let Ok(ports) = response {
-            self.check_ports(target, begin, &what, ports);
+            let as_of = repeated.map_or(begin, Option::unwrap_or_default);
+            self.check_ports(target, as_of, &what, ports);
         }
     }
 
@@ -630,6 +633,9 @@ const WRITE_MAX: Duration = Duration::from_secs(36);
 /// How long a client waits for a response. It is longer than any request may take.
 const WAIT_MAX: Duration = Duration::from_secs(40);
 const DNS_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// A client agent repeats its last DNS answer if the servers take this long.
+const LAST_ANSWER_AFTER: Duration = Duration::from_millis(1_500);
 
 /// How long requests within the datacenter and to others may take without faults.
 const LOCAL_MAX: Duration = Duration::from_millis(500);

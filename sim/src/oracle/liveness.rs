@@ -12,7 +12,7 @@ pub struct Liveness {
     pub healed: Option<SimTime>,
     /// Whether clients have sent the test writes since.
     pub probed: bool,
-    /// How long the log may take for the work that was under way then.
+    /// How long the log may take for the work that was under way then, and for the snapshots that servers lack.
     pub backlog: Duration,
     /// Since when there has been a leader. Does not change any more once all writes are acknowledged.
     pub elected: Option<SimTime>,
@@ -42,7 +42,7 @@ impl Liveness {
         now: SimTime,
         leader_wait_max: Duration,
     ) -> Option<(&'static str, &'static str)> {
-        let healed = self.healed?;
+        let (healed, agree_max) = (self.healed?, AGREE_MAX.max(self.backlog));
         match (self.elected, self.served) {
             (None, _) if healed + leader_wait_max * 10 < now => {
                 Some(("LV-1", "there is no leader"))
@@ -50,7 +50,7 @@ impl Liveness {
             (Some(elected), None) if elected + SERVE_MAX + self.backlog < now => {
                 Some(("LV-2", "writes are not acknowledged"))
             }
-            (_, Some(served)) if self.agreed.is_none() && served + AGREE_MAX < now => {
+            (_, Some(served)) if self.agreed.is_none() && served + agree_max < now => {
                 Some(("LV-3", "the servers do not agree, or a request is still open"))
             }
             _ => None,
@@ -90,5 +90,8 @@ fn each_time_limit_is_checked() {
     assert_eq!([id(healed, 30), id(healed, 31)], [None, Some("LV-1")]);
     assert_eq!([id(elected, 21), id(elected, 22)], [None, Some("LV-2")]);
     assert_eq!([id(served, 52), id(served, 53)], [None, Some("LV-3")]);
+    let behind = |secs| Liveness { backlog: Duration::from_secs(secs), ..served };
+    assert_eq!(id(behind(39), 53), Some("LV-3"));
+    assert_eq!([id(behind(70), 82), id(behind(70), 83)], [None, Some("LV-3")]);
     assert_eq!(id(agreed, 999), None);
 }

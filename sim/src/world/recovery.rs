@@ -80,8 +80,10 @@ impl World {
         // again with the next leader.
         liveness.elected =
             liveness.elected.or(Some(self.now)).filter(|_| leads || liveness.served.is_some());
-        if liveness.served.is_some() && liveness.agreed.is_none() && self.agrees() {
-            liveness.agreed = Some(self.now);
+        if liveness.served.is_some() && liveness.agreed.is_none() {
+            // During a transfer, the leader may replace the entries that follow with another snapshot.
+            liveness.backlog = liveness.backlog.max(self.snapshot_transfer() * 2);
+            liveness.agreed = self.agrees().then_some(self.now);
         }
         if liveness.agreed.is_some() && liveness.synced.is_none() {
             let problem = self.group_problem().or_else(|| self.catalog_problem());

@@ -36,8 +36,8 @@ pub(super) struct Network {
     pub(super) acknowledged: BTreeMap<u64, usize>,
     pub(super) acknowledged_count: u64,
     pub(super) halts: u64,
-    /// Whether the last request of the operator has succeeded.
-    pub(super) operator_result: Option<bool>,
+    /// The response to the last request of the operator.
+    pub(super) operator_result: Option<Response>,
     /// The answer to the last request for findings.
     pub(super) diagnosis: Vec<Finding>,
     /// The response to the last request of the user.

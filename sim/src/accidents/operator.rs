@@ -167,8 +167,10 @@ impl Datacenter {
 
     /// Waits for the success of the operator's last request.
     pub(super) fn expect_success(&mut self, what: &str) -> Checked {
-        self.within(10, "ID-12", |this| {
-            (this.network.operator_result != Some(true)).then(|| format!("{what} fails"))
+        self.within(10, "ID-12", |this| match &this.network.operator_result {
+            Some(it) if it.status == 200 => None,
+            Some(it) => Some(format!("{what} fails: {:?}", it.body)),
+            None => Some(format!("{what} gets no response")),
         })
     }
 

@@ -1,5 +1,7 @@
 //! Recoveries with `peers.json`: needed ones, and the mistakes of an operator.
 
+use tribune_api::error::Error;
+use tribune_api::http::Response;
 use tribune_core::{Call, PoolKind};
 use tribune_state::restore::Part;
 
@@ -308,6 +310,13 @@ impl Datacenter {
     /// Follows the advice of `split_cluster` at a server.
     fn abandon(&mut self, server: usize) -> Checked {
         self.expect_advice(server, "split_cluster", ABANDON)?;
+        self.network.abandon(server);
+        let result = self.expect_success(ABANDON);
+        // An election leaves the outcome unknown, so only the operator may repeat the call.
+        let unknown = Response::from(Error::LeadershipLost);
+        if self.network.operator_result.as_ref().is_none_or(|it| it.body != unknown.body) {
+            return result;
+        }
         self.network.abandon(server);
         self.expect_success(ABANDON)
     }

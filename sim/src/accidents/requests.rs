@@ -78,7 +78,7 @@ impl Network {
                 _ = process.joiner.on_joined(now, source, result.is_ok());
             }
             Requester::Operator => {
-                self.operator_result = Some(result.is_ok_and(|it| response(it).status == 200));
+                self.operator_result = Some(result.map_or_else(Response::from, response));
             }
             Requester::User => self.response = Some(result.map_or_else(Response::from, response)),
             Requester::Diagnosis => {

@@ -17,10 +17,12 @@ fn no_pair_of_accidents_breaks_an_invariant() {
     assert!(seeds / 4 <= halts, "only {halts} servers have halted");
 }
 
-/// The old and the new machine of a client agent refute each other up to the same incarnation.
+/// In the first seed, the old machine of a client agent has the incarnation of the new one. In the second, it has a lower one.
 #[test]
-fn a_copy_stops_although_it_has_the_incarnation_of_its_original() {
-    assert_eq!(accidents::run(9_016_102, false).violation, None);
+fn a_copy_stops_although_its_incarnation_is_not_newer() {
+    for seed in [9_016_102, 865_845_895_867] {
+        assert_eq!(accidents::run(seed, false).violation, None, "`sim accidents --seed {seed}`");
+    }
 }
 
 /// In the first seed, the recovered server was replaced under its name. In the second one, it has recovered since.

@@ -209,13 +209,14 @@ impl Pool {
         verdict
     }
 
-    /// Two processes with one id can refute each other up to the same incarnation. Neither message then replaces the
-    /// other, and digests cover no address. So the rule is applied to a tie too, for the sake of its [`Sighting`].
-    pub(crate) fn judge_tie(&mut self, slot: Slot, claim: &Alive) {
+    /// A claim that is not newer than the record in `slot` changes nothing, but may be the only sign of a second process
+    /// with that id. So a server, which can act on the [`Sighting`], applies the rule to it too.
+    pub(crate) fn judge_outdated(&mut self, slot: Slot, claim: &Alive) {
         let Record { member, state, .. } = self.members.get(slot);
         if state.is_live()
-            && (member.id, member.incarnation) == (claim.id, claim.incarnation)
+            && member.id == claim.id
             && member.addr != claim.addr
+            && self.members.is_server(self.me)
             && let Some(claimant) = claim.identity()
         {
             self.judge(claim, &claimant, Source::Hearsay);

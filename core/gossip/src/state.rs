@@ -62,7 +62,7 @@ impl Pool {
             && StateVersion::new(alive.incarnation, State::Alive)
                 <= self.members.get(slot).version()
         {
-            self.judge_tie(slot, alive);
+            self.judge_outdated(slot, alive);
             return false;
         }
         let Ok(tags) = self.intern(&alive.tags) else {

@@ -563,3 +563,50 @@ fn a_member_refutes_and_reports_its_id_at_another_address() {
     };
     assert_eq!([5, 5, 7].map(receive), [6, 6, 8]);
 }
+
+/// Tells `a` that `c` has another address, with an incarnation that is not newer. Returns how many questions `a` asks,
+/// and what it finds.
+fn hear_outdated_claim(
+    role: &str,
+    incarnation: u64,
+    holder_answers: bool,
+) -> (usize, Option<Sighting>) {
+    let tags = Tags::from_iter([("role".into(), role.into())]);
+    let own = Identity { tags, ..identity("a") };
+    let members: MemberTable = [own.clone(), identity("c")].into_iter().collect();
+    let now = Instant::START;
+    let mut holder = Pool::with_members(Config::lan("dc1"), identity("c"), 1, now, members.clone());
+    let mut pool = Pool::with_members(Config::lan("dc1"), own, 1, now, members);
+    let known = pool.member("c").unwrap().clone();
+    assert_eq!(known.incarnation, 1);
+
+    let (name, addr, tags) = (Text::from("c"), identity("e").addr, cbor::encode(&known.tags));
+    let claim = Message::Alive(Alive { incarnation, name, id: known.id, addr, tags });
+    pool.handle_packet(now, addr, packet(&[claim]));
+    let mut questions = 0;
+    while let Some(output) = pool.poll_output() {
+        let Output::Exchange { id, to, request, .. } = output else { panic!("{output:?}") };
+        assert_eq!(to, known.addr);
+        questions += 1;
+        let answer = holder.handle_exchange(now, pool.local().addr, request);
+        pool.exchanged(now, id, answer.filter(|_| holder_answers));
+    }
+    assert_eq!(pool.member("c"), Some(&known));
+    (questions, pool.poll_sighting())
+}
+
+#[test]
+fn a_server_finds_a_copy_whose_incarnation_is_not_newer() {
+    for incarnation in [0, 1] {
+        let copy = Sighting::Copy(identity("c"), identity("e").addr);
+        assert_eq!(hear_outdated_claim("consul", incarnation, true), (1, Some(copy)));
+    }
+}
+
+#[test]
+fn outdated_news_moves_no_silent_member_and_costs_a_client_no_question() {
+    for incarnation in [0, 1] {
+        assert_eq!(hear_outdated_claim("consul", incarnation, false), (1, None));
+        assert_eq!(hear_outdated_claim("node", incarnation, true), (0, None));
+    }
+}

@@ -12,7 +12,8 @@ pub struct Liveness {
     pub healed: Option<SimTime>,
     /// Whether clients have sent the test writes since.
     pub probed: bool,
-    /// How long the log may take for the work that was under way then, and for the snapshots that servers lack.
+    /// How long the log may take for the work that was under way then. Once the writes are acknowledged, it is only the
+    /// time for the snapshots that servers lack.
     pub backlog: Duration,
     /// Since when there has been a leader. Does not change any more once all writes are acknowledged.
     pub elected: Option<SimTime>,

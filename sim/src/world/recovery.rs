@@ -170,7 +170,7 @@ impl World {
             script.push(Op { serial, gap: CHECK_INTERVAL, server: None, action: Action::Set(0) });
         }
         if liveness.served.is_none() && crate::oracle::WRITES <= liveness.acknowledged {
-            liveness.served = Some(self.now);
+            (liveness.served, liveness.backlog) = (Some(self.now), Duration::ZERO);
         }
     }
 

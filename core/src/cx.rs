@@ -489,6 +489,10 @@ impl Cx {
             .min(self.tolerated.poll_timeout())
     }
 
+    pub(crate) fn call_origin(&self, id: CallId) -> Option<&Origin> {
+        self.calls.origin(id)
+    }
+
     fn with_calls(&mut self, act: impl FnOnce(&mut Calls, Instant, &mut ServerDirectory)) {
         act(&mut self.calls, self.now, &mut self.directory);
         self.outputs.extend(self.calls.take_outputs());

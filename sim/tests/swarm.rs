@@ -80,6 +80,16 @@ fn the_oracles_detect_disks_that_confirm_writes_before_they_are_durable() {
     assert_eq!(detected.count(), 20, "the oracles must detect all 20");
 }
 
+/// In the first plan, a client agent reads its node after a recovery without comparing it. In the second one, a follower
+/// needs two slow snapshots.
+#[test]
+fn the_oracles_allow_reads_after_a_recovery_and_slow_snapshots() {
+    for (mode, seed) in [(Mode::Open, 1_054_902_526_122), (Mode::Tokens, 968_423_633_782)] {
+        let outcome = world::run(&Plan::in_mode(mode, seed, None, None), false);
+        assert_eq!(outcome.violation, None, "`sim run --seed {seed}`");
+    }
+}
+
 #[test]
 fn equal_plans_give_equal_runs_with_and_without_a_trace() {
     for seed in 0..depth::seeds(30) {

@@ -9,6 +9,8 @@ use tribune_state::Store;
 
 use super::Agent;
 use crate::pending::RequestId;
+use crate::rpc::CallId;
+use crate::rpc::calls::Origin;
 use crate::server::Server;
 
 impl Agent {
@@ -86,6 +88,12 @@ impl Agent {
     #[doc(hidden)]
     pub fn is_unreachable(&self, name: &str) -> bool {
         self.membership.lan().is_unreachable(name)
+    }
+
+    /// Whether this agent waits for a call to compare its services with the catalog.
+    #[doc(hidden)]
+    pub fn is_comparison(&self, id: CallId) -> bool {
+        matches!(self.cx.call_origin(id), Some(Origin::ReadCatalog(_)))
     }
 
     /// Whether a request is a blocking query that waits for a change of the data, and not for a leader or a

@@ -255,6 +255,11 @@ impl Calls {
         self.pending.any(|it| it.origin.client().is_some() && !it.call.is_repeatable())
     }
 
+    /// Who gets the result of an attempt, unless that has ended.
+    pub(crate) fn origin(&self, id: CallId) -> Option<&Origin> {
+        self.pending.get(id).map(|it| &it.origin)
+    }
+
     /// The leader has changed. The previous one can no longer commit its pending proposals.
     pub(crate) fn on_leader_changed(
         &mut self,

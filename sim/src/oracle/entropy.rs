@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use tribune_api::http::Response;
 use tribune_base::id::{NodeId, ServerId};
-use tribune_base::time::Duration;
-use tribune_core::rpc::{Call, CallId, Reply, RpcError};
+use tribune_core::rpc::{Call, Reply, RpcError};
 use tribune_local::LocalServices;
 use tribune_state::{Check, Command, Entry, Service, Snapshot, catalog};
 
@@ -23,8 +22,6 @@ pub(crate) struct Entropy {
     registered: BTreeMap<(usize, String), Option<bool>>,
     /// The id of the node that has the agent's name in the catalog, in the last comparison of each agent.
     owners: BTreeMap<usize, Option<NodeId>>,
-    /// The last call with which each agent has asked for the rows to compare.
-    comparisons: BTreeMap<usize, CallId>,
     /// The last incarnation of each agent whose disk is lost.
     wiped: BTreeMap<usize, u32>,
 }
@@ -65,23 +62,10 @@ impl Entropy {
         }
     }
 
-    /// Records a client agent's call for the rows of the node with its name.
-    pub(crate) fn on_read(&mut self, host: usize, id: CallId, wait: Duration) {
-        if wait != PROBE_WAIT {
-            self.comparisons.insert(host, id);
-        }
-    }
-
-    /// Records a server's response to a client agent. It may contain the rows that the agent compares.
-    pub(crate) fn on_response(
-        &mut self,
-        host: usize,
-        id: CallId,
-        result: &Result<Reply, RpcError>,
-    ) {
-        if let Ok(Reply::Node(rows)) = result
-            && self.comparisons.get(&host) == Some(&id)
-        {
+    /// Records the rows that a client agent compares with its own. It ignores others, such as those that it reads after a
+    /// recovery to learn which servers have a leader.
+    pub(crate) fn on_comparison(&mut self, host: usize, result: &Result<Reply, RpcError>) {
+        if let Ok(Reply::Node(rows)) = result {
             self.owners.insert(host, rows.id);
         }
     }
@@ -105,10 +89,6 @@ impl Entropy {
         });
     }
 }
-
-/// After a recovery, an agent reads its node with this time limit to learn which servers have a leader. It ignores these
-/// rows, which may be those of another generation.
-const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the instance that a request registers or deregisters, and whether it exists afterwards.
 fn registration(request: &ClientRequest) -> Option<(String, bool)> {
@@ -210,24 +190,6 @@ fn an_agent_may_change_only_its_own_rows() {
     assert!(allowed(&deregister("web"), true));
     assert!(!allowed(&deregister("web"), false), "the service may belong to the other node");
     assert!(!allowed(&deregister(""), true), "only leaders remove whole nodes");
-}
-
-#[test]
-fn only_the_current_comparison_tells_an_agent_who_owns_its_name() {
-    use tribune_base::id::Uuid;
-    use tribune_state::Registration;
-
-    let (own, other) = (Some(NodeId(Uuid(1))), Some(NodeId(Uuid(2))));
-    let rows = |id| Ok(Reply::Node(Box::new(Registration { id, ..Registration::default() })));
-    let (earlier, current, probe) = (CallId(1), CallId(2), CallId(3));
-    let mut entropy = Entropy::default();
-    entropy.on_read(3, earlier, Duration::from_secs(30));
-    entropy.on_read(3, current, Duration::from_secs(1));
-    entropy.on_read(3, probe, PROBE_WAIT);
-    entropy.on_response(3, current, &rows(other));
-    entropy.on_response(3, earlier, &rows(own));
-    entropy.on_response(3, probe, &rows(own));
-    assert_eq!(entropy.owners[&3], other);
 }
 
 #[test]

@@ -25,9 +25,6 @@ impl World {
         let oracle = self.oracles.of(n);
         oracle.addresses.on_call(node.1.into(), &call);
         oracle.entropy.on_call(&mut oracle.report, n, node, &call);
-        if matches!(call, Call::ReadNode(..)) {
-            oracle.entropy.on_read(n, id, wait);
-        }
         self.check_encoding(|| Frame::Request { id, wait_ms: 0, call: call.clone() });
         let id = IncomingId { connection: self.connection(n), call: id };
         self.send_call(n, address, id, wait, call);

@@ -257,7 +257,9 @@ impl World {
             }
             Traffic::Response { id, result } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));
-                self.oracles.of(n).entropy.on_response(n, id.call, &result);
+                if self.hosts[n].agent().is_some_and(|it| it.is_comparison(id.call)) {
+                    self.oracles.of(n).entropy.on_comparison(n, &result);
+                }
                 Input::Response { id: id.call, result: *result }
             }
             Traffic::Cancel(id) => {

@@ -610,3 +610,35 @@ fn outdated_news_moves_no_silent_member_and_costs_a_client_no_question() {
         assert_eq!(hear_outdated_claim("node", incarnation, true), (0, None));
     }
 }
+
+#[test]
+fn a_flood_of_outdated_claims_costs_limited_questions_and_changes_no_member() {
+    let server = |number: u8| {
+        let tags = [("role".into(), "consul".into()), ("dc".into(), "dc1".into())];
+        let (id, addr) = (NodeId(Uuid(number.into())), ([10, 0, 0, number], 8301).into());
+        Identity::new(format!("n{number}.dc1"), id, addr, Tags::from_iter(tags))
+    };
+    for config in [Config::lan("dc1"), Config::wan()] {
+        let (now, members) = (Instant::START, (1..=100).map(server).collect());
+        let mut pool = Pool::with_members(config.clone(), server(1), 1, now, members);
+        let before: Vec<_> = pool.members().cloned().collect();
+
+        for Identity { name, id, tags, .. } in (2..=100).map(server) {
+            let (name, addr, tags) = (Text::from(&*name), server(200).addr, cbor::encode(&tags));
+            let claim = Message::Alive(Alive { incarnation: 0, name, id, addr, tags });
+            let mut twice = [cbor::encode(&VERSION), cbor::encode(&&*config.pool)].concat();
+            twice.extend(cbor::encode(&claim).repeat(2));
+            pool.handle_packet(now, addr, twice.into());
+        }
+        let mut asked = Vec::new();
+        while let Some(output) = pool.poll_output() {
+            let Output::Exchange { id, to, .. } = output else { panic!("{output:?}") };
+            asked.push(to);
+            pool.exchanged(now, id, None);
+        }
+
+        let first_holders = (2..).map(|it| server(it).addr).take(config.exchanges_max);
+        assert_eq!(asked, first_holders.collect::<Vec<_>>(), "{}", config.pool);
+        assert_eq!(pool.members().cloned().collect::<Vec<_>>(), before, "{}", config.pool);
+    }
+}

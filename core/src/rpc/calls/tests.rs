@@ -89,6 +89,20 @@ fn a_read_moves_to_the_next_server_when_its_connection_breaks() {
 }
 
 #[test]
+fn only_the_current_attempt_of_a_call_has_an_origin() {
+    let mut setup = Setup::start(request(Method::Get), Target::AnyServer);
+    let client = Origin::Client(RequestId(5));
+    assert_eq!(setup.calls.origin(CallId(1)), Some(&client));
+
+    setup.with_calls(|now, calls, servers| calls.on_server_failed(now, servers, ServerId(1)));
+    assert_eq!(setup.calls.origin(CallId(1)), None);
+    assert_eq!(setup.calls.origin(CallId(2)), Some(&client));
+
+    setup.wait(SECOND * 10);
+    assert_eq!(setup.calls.origin(CallId(2)), None);
+}
+
+#[test]
 fn a_write_is_not_repeated_when_a_server_may_have_executed_it() {
     for error in [RpcError::ConnectionLost, RpcError::LeadershipLost, RpcError::DeadlineExceeded] {
         let mut setup = Setup::start(request(Method::Put), Target::AnyServer);

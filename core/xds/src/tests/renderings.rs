@@ -271,6 +271,23 @@ impl<'a> Cluster<'a> {
         splits.into_iter().map(|it| (it.0, it.1 / sum)).collect()
     }
 
+    /// The largest part of a split's calls that gRPC may send to the other splits. These weigh as much as [`OTHER_SPLITS`] of
+    /// its standbys, which shows if only some standbys survive.
+    fn spill_max(&self, version: Option<bool>, crashed: &BTreeSet<u16>) -> f64 {
+        let (mut standbys, mut survivors) = (0.0, 0.0);
+        for (port, placement) in self.select(version, false, self.case.prefers_zone) {
+            let weight = f64::from(placement.weight);
+            let surviving = if crashed.contains(&port) { 0.0 } else { weight };
+            if placement.is_standby() {
+                standbys += weight;
+                survivors += surviving;
+            } else if surviving != 0.0 {
+                return 0.0;
+            }
+        }
+        standbys * OTHER_SPLITS / (standbys * OTHER_SPLITS + survivors)
+    }
+
     /// The part of the calls that goes to instances whose checks have failed.
     fn failed_part(&self, shares: &Shares) -> f64 {
         shares
@@ -299,8 +316,44 @@ fn assert_near(found: &Shares, wanted: &Shares, tolerance: f64) {
 
 const ROUNDING: f64 = 0.001;
 
+/// The figure in docs/details/discovery.md.
+const OTHER_SPLITS: f64 = 1.0 / 2000.0;
+
 /// Five standard deviations of 150 answers.
 const CHANCE: f64 = 0.21;
+
+#[test]
+fn a_light_standby_that_survives_alone_shares_its_calls_with_the_other_splits() {
+    let instance = |zone, weight, is_canary| Instance {
+        zone,
+        condition: Condition::Passing,
+        weights: [weight, 1],
+        is_canary,
+        has_grpc: false,
+        has_crashed: false,
+    };
+    let case = Case {
+        instances: vec![
+            instance(0, 9, false),
+            instance(1, 9, false),
+            instance(2, 1, false),
+            instance(0, 1, true),
+        ],
+        wanted: Wanted::All,
+        fails_open: false,
+        prefers_zone: true,
+        keeps_mass_failure: false,
+        canary: Some(1),
+    };
+    let (cluster, crashed) = (Cluster::new(&case), BTreeSet::from([1, 2]));
+    let spill = 1.0 / 201.0;
+    assert!((cluster.spill_max(Some(false), &crashed) - spill).abs() < 1e-9);
+    assert!(cluster.spill_max(Some(false), &BTreeSet::from([2, 3])) < 1e-9);
+
+    let [grpc, envoy] = cluster.by_xds(&crashed);
+    assert_near(&grpc, &Shares::from([(3, 0.99 * (1.0 - spill)), (4, 0.01 + 0.99 * spill)]), 1e-5);
+    assert_near(&envoy, &Shares::from([(3, 0.99), (4, 0.01)]), 1e-5);
+}
 
 proptest! {
     #[test]
@@ -373,12 +426,13 @@ proptest! {
         let crashed = (1..).zip(&case.instances).filter(|it| it.1.has_crashed);
         let crashed: BTreeSet<u16> = crashed.flat_map(|it| [it.0, it.0 + 100]).collect();
         for cluster in [&with, &without] {
-            for found in cluster.by_xds(&crashed) {
+            for (found, has_zones) in cluster.by_xds(&crashed).iter().zip([true, false]) {
                 for (version, part) in cluster.splits() {
                     let own = shares(&cluster.select(version, false, false));
                     let got: f64 = own.keys().filter_map(|it| found.get(it)).sum();
                     let can_take = own.keys().any(|it| !crashed.contains(it));
-                    assert!(!can_take || part - ROUNDING < got, "{version:?} gets {got}: {found:?}");
+                    let spill = if has_zones { cluster.spill_max(version, &crashed) } else { 0.0 };
+                    assert!(!can_take || part * (1.0 - spill) - ROUNDING < got, "{version:?} gets {got}: {found:?}");
                 }
             }
         }

@@ -19,7 +19,11 @@ pub enum Condition {
 
 impl Table {
     fn condition(&self, instance: Instance<'_>, status: Status) -> Condition {
-        let agent = || self.stored_check(&instance.node.name, SERF_HEALTH).map(|it| it.status);
+        let agent = || {
+            let check = self.stored_check(&instance.node.name, SERF_HEALTH)?;
+            // A user can give this id to the check of another service, which the views of client agents lack.
+            (check.is_of_node() || check.service_id == instance.service.id).then_some(check.status)
+        };
         match status {
             Status::Passing => Condition::Passing,
             Status::Warning => Condition::Warning,

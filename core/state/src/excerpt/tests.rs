@@ -135,3 +135,32 @@ fn a_failed_agent_makes_its_instances_critical() {
     assert_eq!(changed, [true, false, false]);
     assert_eq!(statuses(&excerpt), [Status::Critical, Status::Passing]);
 }
+
+#[test]
+fn a_check_of_another_service_is_no_failure_of_the_agent() {
+    use catalog::Condition::{AgentFailed, Critical};
+
+    let service =
+        |name: &str| crate::Service { id: name.into(), name: name.into(), ..Default::default() };
+    let failed = |id: &str, service_id: &str| crate::Check {
+        id: id.into(),
+        service_id: service_id.into(),
+        status: Status::Critical,
+        ..Default::default()
+    };
+    for (owner, condition) in [("", AgentFailed), ("web", AgentFailed), ("db", Critical)] {
+        let (mut store, subject) = (Store::default(), Subject::Service("web".into()));
+        store.next(crate::Command::from(crate::Registration {
+            node: "n1".into(),
+            services: vec![service("web"), service("db")],
+            checks: vec![failed("own", "web"), failed(catalog::SERF_HEALTH, owner)],
+            ..Default::default()
+        }));
+        let mut excerpt = Excerpt::new(subject.clone());
+        excerpt.apply(&Update::whole(store.view(), &subject, usize::MAX).unwrap()).unwrap();
+        for rows in [store.view().all(), excerpt.state().all()] {
+            let (instance, status) = rows.statuses("web").next().unwrap();
+            assert_eq!(rows.condition(instance, status), condition, "{owner:?}");
+        }
+    }
+}

@@ -99,7 +99,7 @@ impl Server {
                 let peers = ["127.0.0.1:8300".to_owned()];
                 call.response(Some("127.0.0.1:8300"), &peers, &datacenters)
             }
-            Plan::Operator { call: OperatorCall::Page(page), .. } => self.page(*page),
+            Plan::Operator { call: OperatorCall::Page(page), pretty } => self.page(*page, pretty),
             Plan::Operator { call: OperatorCall::Abandon, .. } => Response::empty(200),
             Plan::Operator { call, pretty } => {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
@@ -131,7 +131,7 @@ impl Server {
     }
 
     /// A page with the data of a leader whose sessions were just renewed.
-    fn page(&self, page: LeaderPage) -> Response {
+    fn page(&self, page: LeaderPage, pretty: bool) -> Response {
         let snapshot = self.store.snapshot();
         let remaining =
             page.timed_sessions(&snapshot).filter_map(|it| Some((it.id, it.lifetime()?)));
@@ -150,7 +150,7 @@ impl Server {
             snapshot,
             page,
         };
-        OperatorReply::Page(Box::new(view)).response(false)
+        OperatorReply::Page(Box::new(view)).response(pretty)
     }
 
     /// The reply of a leader, if the call is about a session.

@@ -193,11 +193,11 @@ mod tests {
     proptest! {
         #[test]
         fn all_calls_are_divided_and_no_instance_is_overloaded(
-            weights in prop::collection::btree_map("[rs]/[abc]", prop_oneof![Just(0_u16), 1..500_u16], 1..7),
+            weights in prop::collection::btree_map("[rs]/[abc]", prop_oneof![Just(0_u16), 1..500_u16], 1..7)
+                .prop_filter("no instance has a weight", |it| it.values().any(|it| *it != 0)),
         ) {
             let weights: Vec<_> = weights.iter().map(|it| (at(it.0), f64::from(*it.1))).collect();
             let total: f64 = weights.iter().map(|it| it.1).sum();
-            prop_assume!(total != 0.0);
             let of_callers: Vec<_> = weights.iter().map(|it| shares(&it.0, &weights)).collect();
             for (n, (_, weight)) in weights.iter().enumerate() {
                 prop_assert!((of_callers[n].iter().sum::<f64>() - 1.0).abs() < 1e-9);

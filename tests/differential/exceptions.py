@@ -257,6 +257,16 @@ def _(step: Step, consul: Cluster) -> bool:
     )
 
 
+@omits("Token of a check")
+def _(step: Step, consul: Cluster) -> bool:
+    named = re.match(r"/v1/agent/check/(?:pass|warn|fail|update)/([^?]+)", step.target)
+    if not named or not consul.has_tokens:
+        return False
+    check = consul.manage("GET", "/v1/agent/checks").get(named[1], {})
+    service = consul.manage("GET", "/v1/agent/services").get(check.get("ServiceID"))
+    return bool(service and service["Service"] != check["ServiceName"])
+
+
 @omits("Weights with `IgnoreCheckIDs`")
 def _(step: Step, consul: Cluster) -> bool:
     named = re.match(r"SRV (\w+)\.query", step.target)

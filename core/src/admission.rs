@@ -21,7 +21,7 @@ mod spare;
 
 pub use self::allowance::Allowance;
 pub use self::budget::{Budget, BufferId, CanAllocate, Output, QUEUE_TIMEOUT};
-pub use self::claim::{Claim, can_wait};
+pub use self::claim::{Claim, abandoned_len_max, can_wait};
 pub use self::costs::{CostKey, Costs, SLOW_READ};
 pub use self::fair_queue::FairQueue;
 pub use self::held_lists::HeldLists;

@@ -54,6 +54,7 @@ use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
 use crate::shell::{Job, ShellInput, Start, Started};
 use crate::stats;
+use crate::tracking::WriteOrder;
 use crate::view::{View, ViewVersion};
 
 /// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
@@ -208,7 +209,7 @@ impl Agent {
         let Self { cx, membership, local, server, .. } = self;
         cx.advance(now);
         match input {
-            Input::Request { id, call, wait_max } => self.request(id, call, wait_max),
+            Input::Request { id, call, wait_max, order } => self.request(id, call, wait_max, order),
             Input::Cancel(id) => self.cancel(id),
             Input::Tolerated(text) => cx.tolerate(text),
             Input::Packet { pool, from, packet } => {
@@ -261,6 +262,7 @@ impl Agent {
     pub fn handle_shell(&mut self, now: Instant, input: ShellInput) {
         match input {
             ShellInput::WallClock(wall) => {
+                self.detect_stall(now);
                 if self.cx.follow_clock(now, wall)
                     && let Some(server) = &mut self.server
                 {
@@ -271,7 +273,6 @@ impl Agent {
                 self.home.on_handshake(&self.cx, address, clusters);
             }
             ShellInput::ListLimit(len_max) => self.set_list_limit(len_max),
-            ShellInput::StopRetrying(id) => self.stop_retrying(now, id),
             ShellInput::Missed(services) => self.lookups.on_missed(services),
             ShellInput::AnswersChanged(change) => self.saving.on_answers_changed(change),
             ShellInput::Hashed(hash) => {
@@ -472,7 +473,13 @@ impl Agent {
     }
 
     /// Executes a call of a client, unless too many wait already.
-    fn request(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
+    fn request(
+        &mut self,
+        id: RequestId,
+        call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+    ) {
         let Self { cx, membership, events, .. } = self;
         if cx.config().requests_max <= cx.pending.len() + events.len() + membership.request_count()
         {
@@ -482,11 +489,17 @@ impl Agent {
             self.has_queued_by_wait = true;
             cx.event(Event::QueuedByWait);
         }
-        let call = self.track(id, call, wait_max);
-        self.execute(id, call, wait_max);
+        let call = self.track(id, call, wait_max, order);
+        self.execute(id, call, wait_max, order);
     }
 
-    fn execute(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
+    fn execute(
+        &mut self,
+        id: RequestId,
+        call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+    ) {
         let Self { cx, membership, events, local, server, .. } = self;
         let result = match call {
             Call::Write(write) => return self.write(id, write, None, wait_max),
@@ -516,8 +529,9 @@ impl Agent {
             Call::Agent(AgentCall::Leave, caller) => return self.leave(id, &caller),
             Call::Agent(call, caller) => {
                 let server = server.as_deref();
-                return local
-                    .call(cx, id, call, &caller, |cx, it| facts(cx, membership, server, it));
+                return local.call(cx, id, call, &caller, order, |cx, it| {
+                    facts(cx, membership, server, it)
+                });
             }
             Call::Reload(reload) => return local.reload(cx, id, *reload),
             Call::Join { pool, addrs } => return self.join(id, pool, addrs, None),
@@ -572,8 +586,9 @@ impl Agent {
         mark: Option<Mark>,
         wait_max: Option<Duration>,
     ) {
-        let leader_deadline = self.cx.leader_deadline(wait_max);
-        self.start_request(id, ServerRequest::Write(PendingWrite { write, mark, leader_deadline }));
+        let (leader_deadline, held_since) = (self.cx.leader_deadline(wait_max), self.cx.now());
+        let write = PendingWrite { write, mark, held_since, leader_deadline };
+        self.start_request(id, ServerRequest::Write(write));
     }
 
     /// Executes a request that needs the replicated state.
@@ -585,7 +600,7 @@ impl Agent {
         }
     }
 
-    /// The client has closed its connection.
+    /// Ends a request without a reply.
     fn cancel(&mut self, id: RequestId) {
         let id = self.cx.own_writes.as_mut().and_then(|it| it.remove(id)).unwrap_or(id);
         self.cx.pending.take(id);
@@ -714,7 +729,8 @@ impl Agent {
         let coordinates = self.cx.directory.coordinates_version();
         let security = self.cx.security_version();
         let (local_views, is_leaving) = (self.lookups.version(), self.is_leaving());
-        ViewVersion { coordinates, security, local_views, is_leaving, ..version }
+        let orders_writes = self.cx.servers_order_writes();
+        ViewVersion { coordinates, security, local_views, is_leaving, orders_writes, ..version }
     }
 
     /// A snapshot of the agent, from which other threads answer requests.
@@ -724,6 +740,7 @@ impl Agent {
             context: Arc::clone(&cx.config().context),
             is_server: server.is_some(),
             is_leaving: self.is_leaving(),
+            orders_writes: cx.servers_order_writes(),
             started: cx.config().started,
             snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),
             logged: self.news.logged().cloned(),

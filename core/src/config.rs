@@ -15,6 +15,7 @@ use tribune_base::time::{Duration, WallTime};
 use tribune_state::Autopilot;
 
 use crate::formats::Formats;
+use crate::membership::server_tags::ORDERS_WRITES_TAG;
 use crate::rpc::Request;
 
 /// The configuration of an agent. Only the security settings in `context` change while the agent runs.
@@ -195,6 +196,7 @@ impl Config {
             ("acls", u8::from(self.context.acl.is_on()).to_string()),
             ("port", self.server_port.to_string()),
             ("raft_vsn", "3".to_owned()),
+            (ORDERS_WRITES_TAG, "1".to_owned()),
         ];
         tags.extend(formats.tags().map(|(name, it)| (name, it.to_string())));
         tags.extend(self.acl_tag().map(|it| (MODE_TAG, it.to_owned())));

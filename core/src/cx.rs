@@ -280,6 +280,11 @@ impl Cx {
         }
     }
 
+    /// Whether all running servers of this datacenter refuse a write that a later one has superseded.
+    pub(crate) fn servers_order_writes(&self) -> bool {
+        self.directory.own_servers().all(|(_, it)| it.tags().orders_writes || !it.is_alive())
+    }
+
     /// The error that names the cause of a failure. An evicted agent finds neither servers nor a leader.
     pub(crate) fn cause(&self, error: Error) -> Error {
         let is_cut_off = matches!(error, Error::NoServers | Error::NoClusterLeader);
@@ -449,11 +454,6 @@ impl Cx {
     /// The client no longer needs the result of its call.
     pub(crate) fn cancel_call(&mut self, client: RequestId) {
         self.with_calls(|calls, _, _| calls.cancel(client));
-    }
-
-    /// The call of a client goes to no further server.
-    pub(crate) fn stop_retrying(&mut self, client: RequestId) {
-        self.with_calls(|calls, _, _| calls.stop_retrying(client));
     }
 
     /// Whether a call has ended.

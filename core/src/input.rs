@@ -17,6 +17,7 @@ use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 use crate::rpc::{self, CallId, IncomingId, Peer, Reply, RpcError};
 use crate::security::Security;
+use crate::tracking::WriteOrder;
 
 /// An event that the shell reports to the agent.
 #[derive(Debug)]
@@ -30,8 +31,10 @@ pub enum Input {
         /// How long the agent that has forwarded the request waits. `None`: the client has sent it to this
         /// agent.
         wait_max: Option<Duration>,
+        /// Which other writes it may follow, if it is a write.
+        order: WriteOrder,
     },
-    /// A client has closed its connection and no longer needs the reply.
+    /// A request ends without its reply. The shell finishes the write of a client that has gone, if it has room for it.
     Cancel(RequestId),
     /// The permissive mode has permitted a request. The text says what its token lacks.
     Tolerated(String),

@@ -103,5 +103,5 @@ pub use render::{Answer, Answers, Pieces, Question, RenderJob, Rendered, Uncache
 pub use reply::{Reply, Restart};
 pub use request::{Arrival, Attempt, Step};
 pub use server::{bootstrap, comparison};
-pub use tracking::Tracking;
+pub use tracking::{Tracking, WriteOrder};
 pub use view::{Freshness, View, ViewVersion};

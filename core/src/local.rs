@@ -21,6 +21,7 @@ use crate::output::Output;
 use crate::pending::{Pending, RequestId};
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Reply, RpcError, SyncTokens};
+use crate::tracking::{LastWrites, WriteOrder};
 
 /// The services and checks that are registered with this agent.
 #[derive(Debug)]
@@ -32,6 +33,7 @@ pub(crate) struct LocalSync {
     pub(crate) save_error: Option<String>,
     /// See [`Agent::limit_lists`](crate::Agent::limit_lists).
     pub(crate) list_len_max: usize,
+    last_writes: LastWrites,
 }
 
 /// The registrations in the data directory and in the configuration.
@@ -57,6 +59,7 @@ impl LocalSync {
             is_permissive: config.context.acl.mode == Mode::Permissive,
             save_error: None,
             list_len_max: usize::MAX,
+            last_writes: LastWrites::default(),
         }
     }
 
@@ -95,6 +98,7 @@ impl LocalSync {
         id: RequestId,
         call: AgentCall,
         caller: &Caller,
+        order: WriteOrder,
         facts: impl FnOnce(&Cx, &LocalServices) -> NodeFacts,
     ) {
         let now = cx.now();
@@ -102,6 +106,9 @@ impl LocalSync {
         if let Err(error) =
             cx.check(caller, |it| call.needs(&services.config().node, Some(services), it))
         {
+            return cx.fail(id, error);
+        }
+        if let Err(error) = self.last_writes.admit(now, &call, order) {
             return cx.fail(id, error);
         }
         if let AgentCall::SetToken(purpose, token) = call {

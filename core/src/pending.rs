@@ -143,6 +143,8 @@ impl ServerRequest {
 pub(crate) struct PendingWrite {
     pub(crate) write: Write,
     pub(crate) mark: Option<Mark>,
+    /// The mark has the time that the write has waited until then.
+    pub(crate) held_since: Instant,
     /// Until when the write waits for a leader.
     pub(crate) leader_deadline: Instant,
 }

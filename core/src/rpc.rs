@@ -459,6 +459,10 @@ pub enum RpcError {
     #[n(13)]
     #[error("the write was not executed")]
     NotExecuted,
+    /// The leader has refused a delayed write, because a later one may have changed its object.
+    #[n(14)]
+    #[error("the write is superseded")]
+    Superseded,
 }
 
 /// One of up to three connections to a peer, so that long messages do not delay urgent ones.
@@ -664,7 +668,12 @@ impl RpcError {
     pub const fn is_final(self) -> bool {
         matches!(
             self,
-            Self::DiskFull | Self::Denied | Self::Unsupported | Self::Evicted | Self::NotExecuted
+            Self::DiskFull
+                | Self::Denied
+                | Self::Unsupported
+                | Self::Evicted
+                | Self::NotExecuted
+                | Self::Superseded
         )
     }
 }
@@ -688,6 +697,7 @@ impl From<RpcError> for Error {
             RpcError::Denied => Self::PermissionDenied,
             RpcError::Unsupported => Self::NeedsUpgrade,
             RpcError::NotExecuted => Self::NotExecuted,
+            RpcError::Superseded => Self::Superseded,
             RpcError::ConnectionLost => Self::ServerLost,
             RpcError::LeadershipLost => Self::LeadershipLost,
             RpcError::DeadlineExceeded => Self::Timeout,

@@ -26,6 +26,7 @@ mod planted;
 mod publisher;
 mod raft_outputs;
 mod read;
+mod recent_writes;
 mod replica;
 mod token_watches;
 mod write;

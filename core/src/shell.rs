@@ -11,10 +11,10 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Format;
 use tribune_state::catalog::Name;
 
+use crate::Agent;
 use crate::comparison::{HashJob, StateHash};
 use crate::saved_cache::{CacheChange, CacheFile, CacheJob, CacheScope, SavedAnswer};
 use crate::security::Security;
-use crate::{Agent, RequestId};
 
 /// All that [`Agent::start`] needs besides the configuration and the disk.
 #[allow(missing_debug_implementations, reason = "it borrows a file")]
@@ -96,8 +96,6 @@ pub enum ShellInput {
     },
     /// The [lists of this agent](tribune_api::agent::AgentCall::is_list) may take this many bytes of memory.
     ListLimit(usize),
-    /// The client of a write may have gone. The attempt in progress goes on and gives the reply, but no other follows.
-    StopRetrying(RequestId),
     /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
     Missed(BTreeSet<Name>),
     /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).

@@ -11,8 +11,16 @@
 //!
 //! Waits for locks and the agent's own rows need no inquiry, because they may be sent twice. They have marks all the
 //! same, so that a server which wakes up cannot undo what came after them.
+//!
+//! # The order of writes
+//!
+//! A write goes on if its client gives up, and that client may write again, through any agent. So the mark says when
+//! the write has arrived, and the leader refuses it as [superseded](Error::Superseded) if a later write has changed its
+//! object meanwhile. If the client still waits, the two writes were concurrent, and the first agent sends this one again
+//! with [`WriteOrder::Any`]. An agent applies the same rule to its own services and checks.
 
 mod inquiry;
+mod local_writes;
 mod own_writes;
 
 use minicbor::{Decode, Encode};
@@ -20,11 +28,24 @@ use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::id::Uuid;
 use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::receipt::Mark;
 
+pub(crate) use self::local_writes::LastWrites;
 pub(crate) use self::own_writes::{Next, OwnWrites};
 use crate::call::Call;
 use crate::rpc::{Forward, Recipient, Reply, Request, RpcError};
+
+/// The place of a write among the other writes of its object.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum WriteOrder {
+    /// It has just arrived, and must not take effect after a write that arrives later.
+    New,
+    /// The same for a write that has arrived at this time, and has had to wait, for example for its token.
+    Since(Instant),
+    /// It may take effect after any other.
+    Any,
+}
 
 /// Goes with one attempt of a write, and with the inquiries about it.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
@@ -62,7 +83,7 @@ impl Tracking {
         };
         // The servers of another datacenter must not be able to ask for results in this one.
         if let Recipient::Datacenter(name) = &recipient {
-            [self.mark.lane, _] = derive(self.mark.lane, name);
+            self.mark.lane = lane_of(agent_of(self.mark.lane), derive(self.mark.lane, name)[0]);
         }
         let request = match (request, &recipient) {
             (Request::Http(it), Recipient::AnyServer | Recipient::Datacenter(_)) => {
@@ -90,6 +111,7 @@ impl Tracking {
         match result {
             Err(Error::NeedsUpgrade) => Err(RpcError::Unsupported),
             Err(Error::NotExecuted) => Err(RpcError::NotExecuted),
+            Err(Error::Superseded) => Err(RpcError::Superseded),
             Err(Error::LeadershipLost) => Err(RpcError::LeadershipLost),
             Err(Error::ServerLost | Error::Timeout) => Err(RpcError::DeadlineExceeded),
             Err(_) if self.is_inquiry() => {
@@ -102,6 +124,27 @@ impl Tracking {
 
 /// A wait for a lock has a block of so many numbers, for the servers that it goes to.
 const NUMBERS_OF_WAIT: u64 = 1 << 16;
+
+/// The number of a mark begins with the time of its agent.
+fn first_number_at(wall: WallTime) -> u64 {
+    wall.0.min(1 << 43) << 20
+}
+
+pub(crate) const fn time_of(number: u64) -> WallTime {
+    WallTime(number >> 20)
+}
+
+/// The lanes of one run of an agent begin with the same bits.
+pub(crate) const fn agent_of(lane: Uuid) -> u32 {
+    (lane.0 >> 96) as u32
+}
+
+fn lane_of(agent: u32, entropy: Uuid) -> Uuid {
+    Uuid(u128::from(agent) << 96 | entropy.0 >> 32)
+}
+
+/// A write that reaches the leader within this time, and that no agent has held back, is compared with no other.
+pub(crate) const TRANSIT_MAX: Duration = Duration::from_millis(100);
 
 /// Two values that reveal neither each other nor `secret`.
 fn derive(secret: Uuid, purpose: &str) -> [Uuid; 2] {

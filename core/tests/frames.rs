@@ -196,7 +196,7 @@ fn request() -> OwnedRequest {
 
 fn calls() -> impl Iterator<Item = (&'static str, Call)> {
     let request = request();
-    let mark = Mark { lane: Uuid(5), number: 6, is_inquiry: false };
+    let mark = Mark { lane: Uuid(5), number: 6, is_inquiry: false, arrival: None };
     let tracking = decode(&encode(&(mark, Uuid(7)))).expect("a mark and a seed");
     let tracked = Request::Tracked(Box::new((request.clone(), tracking)));
     let tracked = Forward { request: tracked, recipient: Recipient::AnyServer };
@@ -278,6 +278,7 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
         ("exchanged", Ok(Reply::Exchange { pool: PoolKind::Lan, payload })),
         ("error", Err(RpcError::NoLeader)),
         ("not executed", Err(RpcError::NotExecuted)),
+        ("superseded", Err(RpcError::Superseded)),
     ]
     .into_iter()
 }

@@ -507,14 +507,14 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     fn on_message(&mut self, now: Instant, message: ToAgent) {
         match message {
-            ToAgent::Request { id, call, wait_max, client } => {
+            ToAgent::Request { id, call, wait_max, order, client } => {
                 self.clients.insert(id, client);
                 // The budget sees such a list only after it is built.
                 if matches!(&call, tribune_core::Call::Agent(call, _) if call.is_list()) {
                     let len_max = self.handle.budget().answer_len_max();
                     self.agent.handle_shell(now, ShellInput::ListLimit(len_max));
                 }
-                self.agent.handle(now, Input::Request { id, call, wait_max });
+                self.agent.handle(now, Input::Request { id, call, wait_max, order });
             }
             ToAgent::Report(input) => {
                 if let Input::Cancel(id) = &input {

@@ -15,7 +15,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::security::Security;
 use tribune_core::shell::ShellInput;
-use tribune_core::{Call, Input, Reply, RequestId, View};
+use tribune_core::{Call, Input, Reply, RequestId, View, WriteOrder};
 use tribune_state::catalog::Name;
 use tribune_state::trust;
 
@@ -57,7 +57,13 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) enum ToAgent {
     /// A request. The agent's reply goes to `client`.
-    Request { id: RequestId, call: Call, wait_max: Option<Duration>, client: Client },
+    Request {
+        id: RequestId,
+        call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+        client: Client,
+    },
     /// An input from another task, such as the result of its work.
     Report(Input),
     /// The answer was rendered again for these clients, and it equals the one that they already
@@ -199,17 +205,25 @@ impl AgentHandle {
     ///
     /// The call failed, or the agent is stopping.
     pub async fn submit(&self, call: Call) -> Result<Reply, Error> {
-        self.submit_within(call, None).await
+        self.submit_within(call, None, WriteOrder::Any).await
     }
 
     /// Submits a call like [`submit`](Self::submit), but at once. If another agent has forwarded the request, that agent
     /// waits for `wait_max`.
-    pub(crate) fn submit_within(&self, call: Call, wait_max: Option<Duration>) -> Submitted<'_> {
+    pub(crate) fn submit_within(
+        &self,
+        call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+    ) -> Submitted<'_> {
         let id = RequestId(self.shared.next_id.fetch_add(1, Ordering::Relaxed));
         let (changes, (client, reply)) = (call.changes(), oneshot::channel());
-        let is_sent =
-            self.shared.messages.send(ToAgent::Request { id, call, wait_max, client }).is_ok();
-        Submitted { shared: Some(&self.shared), id, reply, changes, is_sent, retries: changes }
+        let is_sent = self
+            .shared
+            .messages
+            .send(ToAgent::Request { id, call, wait_max, order, client })
+            .is_ok();
+        Submitted { shared: Some(&self.shared), id, reply, changes, is_sent }
     }
 
     /// Returns a different number for each call, to spread load. The numbers are predictable, so do
@@ -238,28 +252,6 @@ pub(crate) struct Submitted<'a> {
     reply: oneshot::Receiver<Result<Reply, Error>>,
     changes: bool,
     is_sent: bool,
-    /// Whether it is a write that the agent would send again.
-    retries: bool,
-}
-
-impl Submitted<'_> {
-    /// Waits for the reply. Once `may_be_abandoned` returns true, the agent starts no new attempt for a write.
-    pub(crate) fn poll_for_client(
-        &mut self,
-        cx: &mut Context<'_>,
-        may_be_abandoned: fn() -> bool,
-    ) -> Poll<Result<Reply, Error>> {
-        let reply = Pin::new(&mut *self).poll(cx);
-        if let Some(shared) = self.shared
-            && self.retries
-            && may_be_abandoned()
-        {
-            self.retries = false;
-            // This fails only if the agent has stopped.
-            let _ = shared.messages.send(ToAgent::Shell(ShellInput::StopRetrying(self.id)));
-        }
-        reply
-    }
 }
 
 impl Future for Submitted<'_> {

@@ -428,7 +428,9 @@ catalogue! {
     X02 "a receipt says that each write has succeeded" Planted;
     X03 "snapshots lack the receipts" Planted;
     X04 "a write that was not executed ends as unknown" Planted;
-    X05 "a write goes on after its client has closed the connection" Planted;
+    X05 "a superseded write is sent again although its client has gone" Planted;
+    X06 "a closed connection cancels its write" Planted;
+    X07 "the leader takes a delayed write without a look at later ones" Planted;
 
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;

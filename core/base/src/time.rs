@@ -101,6 +101,14 @@ impl Add<Duration> for WallTime {
     }
 }
 
+impl Sub<Duration> for WallTime {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(add_millis(0, duration)))
+    }
+}
+
 fn add_millis(millis: u64, duration: Duration) -> u64 {
     millis.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }

@@ -69,6 +69,11 @@ impl Claim {
     }
 }
 
+/// How much of a budget of this size the writes may take whose clients have gone.
+pub fn abandoned_len_max(budget_max: usize) -> usize {
+    (budget_max / 4).min(128 << 20)
+}
+
 /// Whether a call is a blocking query, or waits for a lock.
 pub fn can_wait(call: &Call) -> bool {
     matches!(call, Call::Read { read, .. } if read.min_index != Index(0))

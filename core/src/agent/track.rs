@@ -9,7 +9,7 @@ use super::Agent;
 use crate::call::Call;
 use crate::pending::RequestId;
 use crate::rpc::{Forward, Request};
-use crate::tracking::{Next, OwnWrites};
+use crate::tracking::{Next, OwnWrites, TRANSIT_MAX, WriteOrder};
 
 impl Agent {
     /// From now on, this agent finds out what became of a write that gets no response.
@@ -17,25 +17,36 @@ impl Agent {
         self.cx.own_writes.get_or_insert_with(|| OwnWrites::new(entropy));
     }
 
-    pub(super) fn stop_retrying(&mut self, now: Instant, id: RequestId) {
-        self.cx.advance(now);
-        let wall = self.cx.wall();
-        if let Some(writes) = &mut self.cx.own_writes {
-            writes.stop_retrying((now, wall), id);
+    /// Notices that this agent did not run while a timer was due. Call this before the inputs of a step.
+    pub(super) fn detect_stall(&mut self, now: Instant) {
+        let last_step = self.cx.now();
+        if last_step + TRANSIT_MAX < now
+            && self.poll_timeout() + TRANSIT_MAX < now
+            && let Some(writes) = &mut self.cx.own_writes
+        {
+            writes.on_stall(last_step..now);
         }
-        self.cx.stop_retrying(id);
     }
 
     /// Returns the call to execute for a client. An agent that has forwarded it waits for `wait_max`.
-    pub(super) fn track(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) -> Call {
+    pub(super) fn track(
+        &mut self,
+        id: RequestId,
+        mut call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+    ) -> Call {
+        if let (Call::Tracked(_, mark), WriteOrder::Since(arrived)) = (&mut call, order) {
+            mark.add_wait(self.cx.now().since(arrived));
+        }
         if !self.gets_receipt(&call) {
             return call;
         }
         let cx = &mut self.cx;
         let deadline = cx.wait_deadline(cx.config().write_max.min(INQUIRY_MAX / 2), wait_max);
-        let times = (cx.wall(), deadline);
+        let now = (cx.now(), cx.wall());
         match &mut cx.own_writes {
-            Some(writes) => writes.begin(id, call, times),
+            Some(writes) => writes.begin(id, call, order, now, deadline),
             None => call,
         }
     }
@@ -62,7 +73,7 @@ impl Agent {
         while let Some(next) = self.cx.poll_own_write() {
             any = true;
             match next {
-                Next::Execute(id, call) => self.execute(id, call, None),
+                Next::Execute(id, call) => self.execute(id, call, None, WriteOrder::Any),
                 Next::GiveUp(client, error) => {
                     self.cancel(client);
                     self.cx.fail(client, error);

@@ -125,7 +125,7 @@ impl Link {
 
     /// What a server has last said about the views.
     pub(super) fn confirmation(&self, cx: &Cx) -> Confirmation {
-        let at = saved_cache::before(cx.wall(), self.contact.age(cx.now()));
+        let at = cx.wall() - self.contact.age(cx.now());
         Confirmation { cluster: self.cluster, through: self.contact.through, at }
     }
 

@@ -168,8 +168,3 @@ impl CacheJob {
 pub(crate) const fn age(then: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(now.0.abs_diff(then.0))
 }
-
-/// The time that is `age` before `now`.
-pub(crate) fn before(now: WallTime, age: Duration) -> WallTime {
-    WallTime(now.0.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
-}

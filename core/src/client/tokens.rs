@@ -33,6 +33,8 @@ pub(crate) struct Tokens {
     /// Invariant: the sum of all [`Known::len`].
     len: usize,
     watch: Watch,
+    /// The last result of [`Self::next_fallback`].
+    last_fallback: Instant,
 }
 
 #[derive(Debug)]
@@ -57,7 +59,7 @@ pub(crate) struct Question {
 
 impl Tokens {
     /// Tells a request who its caller is.
-    pub(crate) fn resolve(&self, cx: &mut Cx, client: RequestId, token: Option<Digest>) {
+    pub(crate) fn resolve(&mut self, cx: &mut Cx, client: RequestId, token: Option<Digest>) {
         let asked = cx.now();
         if let Some(known) = self.known.get(&token).filter(|it| asked < it.asked + VALID) {
             return reply(cx, client, Ok(resolved(known.caller.clone())));
@@ -67,9 +69,21 @@ impl Tokens {
             return reply(cx, client, fallback.map(resolved).ok_or(Error::NoServers));
         }
         let deadline =
-            asked + if fallback.is_some() { FALLBACK_AFTER } else { cx.config().hold_max };
+            if fallback.is_some() { self.next_fallback(cx) } else { asked + cx.config().hold_max };
         cx.pending.wait(client, Pending::Forwarded, Instant::NEVER);
         Question { client: Some(client), token, asked }.send(cx, Target::AnyServer, deadline);
+    }
+
+    /// When a new request gets the answer of the down policy. Requests get it in the order of their arrival.
+    fn next_fallback(&mut self, cx: &Cx) -> Instant {
+        let latest = cx.now() + FALLBACK_AFTER;
+        self.last_fallback = if cx.directory.are_all_silent() {
+            let in_turn = self.last_fallback + Duration::from_millis(1);
+            in_turn.clamp(cx.now() + FALLBACK_IF_CUT_OFF, latest)
+        } else {
+            latest
+        };
+        self.last_fallback
     }
 
     /// A server has answered, or the call has failed.
@@ -214,6 +228,9 @@ const VALID: Duration = Duration::from_millis(900);
 
 /// How long a request waits for the servers if the down policy has an answer for it.
 const FALLBACK_AFTER: Duration = Duration::from_secs(2);
+
+/// The same if no server has answered its last call. One that is back can still refuse a deleted token.
+const FALLBACK_IF_CUT_OFF: Duration = Duration::from_millis(200);
 
 pub(crate) const KNOWN_MAX: usize = 4_096;
 

@@ -42,6 +42,8 @@ pub(crate) struct ServerTags {
     pub(crate) lagging: bool,
     /// Whether it must not get a vote.
     pub(crate) read_replica: bool,
+    /// Whether it reads the arrival in the mark of a write, and passes it on.
+    pub(crate) orders_writes: bool,
 }
 
 impl ServerTags {
@@ -71,6 +73,7 @@ impl ServerTags {
                 .map(|it| if it == ABANDONED { Halt::Abandoned } else { Halt::Other }),
             lagging: tag(LAGGING_TAG).is_some(),
             read_replica: tag(READ_REPLICA_TAG).is_some(),
+            orders_writes: tag(ORDERS_WRITES_TAG).is_some(),
         })
     }
 }
@@ -97,3 +100,4 @@ pub(crate) const ABANDONED: &str = "abandoned";
 pub(crate) const SURVIVED_TAG: &str = "survived_at";
 pub(crate) const CONTESTED_TAG: &str = "contested";
 pub(crate) const LAGGING_TAG: &str = "lagging";
+pub(crate) const ORDERS_WRITES_TAG: &str = "write_order";

@@ -33,7 +33,7 @@ use crate::fallback::Verdict;
 use crate::render::{Answer, Answers};
 use crate::reply::Reply;
 use crate::rpc::{self, Forward, Recipient};
-use crate::tracking::Tracking;
+use crate::tracking::{Tracking, WriteOrder};
 use crate::view::View;
 
 /// One request in progress. Execute its [actions](Self::poll) in their order, until [`Action::Respond`]. To cancel the
@@ -53,6 +53,10 @@ pub struct Exchange<'a> {
     source: Source,
     /// The state of a request with `?cached`.
     cached: Option<Box<Cached>>,
+    /// For the next task.
+    order: WriteOrder,
+    /// Whether the client may have gone.
+    may_be_abandoned: bool,
     actions: VecDeque<Action>,
 }
 
@@ -137,6 +141,8 @@ pub struct Task {
     pub is_sheddable: bool,
     /// How long the agent waits that has forwarded the request.
     pub wait_max: Option<Duration>,
+    /// Which other writes it may follow.
+    pub order: WriteOrder,
     /// Goes with the write of a login.
     pub tracking: Option<Tracking>,
 }
@@ -166,6 +172,8 @@ impl<'a> Exchange<'a> {
             cost: None,
             source: Source::View,
             cached: None,
+            order: WriteOrder::New,
+            may_be_abandoned: false,
             actions: VecDeque::with_capacity(1),
             incoming,
             route,
@@ -257,6 +265,11 @@ impl<'a> Exchange<'a> {
         }
     }
 
+    /// The client has ended its input, so it may have given up and written again.
+    pub const fn on_input_ended(&mut self) {
+        self.may_be_abandoned = true;
+    }
+
     /// The task has ended.
     pub fn on_reply(&mut self, result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
         debug_assert!(self.actions.is_empty(), "a reply comes before its task");
@@ -265,6 +278,13 @@ impl<'a> Exchange<'a> {
             result if self.source == Source::Store => return self.on_own_health(result, snapshot),
             Ok(Reply::Restart(reason)) => {
                 self.attempt.restart(reason);
+                if let (WriteOrder::New, Some(began)) = (self.order, self.attempt.began) {
+                    self.order = WriteOrder::Since(began);
+                }
+                return self.begin_attempt(snapshot);
+            }
+            Err(Error::Superseded) if self.is_client_waiting() => {
+                self.order = WriteOrder::Any;
                 return self.begin_attempt(snapshot);
             }
             Ok(reply) => Answer::from(reply),
@@ -302,6 +322,11 @@ impl<'a> Exchange<'a> {
     /// The memory of [`Action::Reserve`] was refused.
     pub fn on_refused(&mut self, error: Error) {
         self.actions = [Action::Respond(Err(error))].into();
+    }
+
+    /// Whether the client is known to wait. Only the first agent of a tracked write can tell.
+    fn is_client_waiting(&self) -> bool {
+        (!self.may_be_abandoned || bug!(X05)) && self.requester.tracking().is_none()
     }
 
     fn begin_attempt(&mut self, snapshot: &AgentSnapshot<'_>) {
@@ -375,6 +400,7 @@ impl<'a> Exchange<'a> {
         let is_list = matches!(&step, Step::Submit(Call::Agent(it, _)) if it.is_list());
         self.source = if is_list { Source::AgentList } else { Source::Task };
         let mut task = Task::new(step);
+        task.order = self.order;
         if let (Step::Submit(call), Some(request)) = (&task.step, self.incoming.http()) {
             task.claim = Claim::of_call(call, &request);
             task.is_sheddable = task.claim.is_some()
@@ -455,6 +481,13 @@ impl Action {
 impl Task {
     fn new(step: Step) -> Box<Self> {
         debug_assert!(!matches!(step, Step::Done(_)), "an answer is no task");
-        Box::new(Self { step, claim: None, is_sheddable: false, wait_max: None, tracking: None })
+        Box::new(Self {
+            step,
+            claim: None,
+            is_sheddable: false,
+            wait_max: None,
+            order: WriteOrder::Any,
+            tracking: None,
+        })
     }
 }

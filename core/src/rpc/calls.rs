@@ -52,14 +52,13 @@ struct PendingCall {
     repeated: bool,
     /// Whether the server that has the call responds also after it has stopped leading.
     outlives_leader: bool,
-    /// `Some`: its client may have gone. The call then waits for no server, and goes to no other one after this time.
-    attempts_end: Option<Instant>,
     /// Why the last server failed.
     error: RpcError,
     deadline: Instant,
     /// The wait that the forwarded request asks for, and its end. `None`: the request does not block.
     wait: Option<(Duration, Instant)>,
-    /// When the last attempt has begun.
+    /// When the first and the last attempt have begun.
+    started_at: Instant,
     sent_at: Instant,
     /// When to look for a server, if none has the call.
     retry_at: Instant,
@@ -186,10 +185,10 @@ impl Calls {
             tried: BTreeSet::new(),
             repeated: false,
             outlives_leader: false,
-            attempts_end: None,
             error: RpcError::Unsent,
             deadline,
             wait: (!wait.is_zero() && !bug!(K17)).then(|| (wait, now + wait)),
+            started_at: now,
             sent_at: now,
             retry_at: now,
         };
@@ -313,18 +312,6 @@ impl Calls {
         }
     }
 
-    /// The call of a client ends now if no server has it, and otherwise with its present attempt, unless that is refused.
-    pub(crate) fn stop_retrying(&mut self, client: RequestId) {
-        let Some(id) = self.of_clients.get(client).copied() else { return };
-        let Some(mut pending) = self.remove(id) else { return };
-        if pending.sent_to.is_none() {
-            let error = pending.error;
-            return self.finish(*pending, Err(error));
-        }
-        pending.attempts_end = Some(pending.sent_at + REFUSAL_MAX);
-        self.insert(id, pending);
-    }
-
     /// Retries the calls whose pause has ended, and fails those whose deadline has passed.
     pub(crate) fn handle_timeout(&mut self, now: Instant, servers: &mut ServerDirectory) {
         while let Some(id) = self.deadlines.first_due(now) {
@@ -375,8 +362,7 @@ impl Calls {
         let repeatable = pending.call.is_repeatable() || !error.maybe_executed();
         // If two servers in a row know no leader, there is none.
         let leaderless = (pending.error, error) == (RpcError::NoLeader, RpcError::NoLeader);
-        let is_late = pending.attempts_end.is_some_and(|it| it < now);
-        if !repeatable || leaderless || is_late || error.is_final() {
+        if !repeatable || leaderless || error.is_final() {
             return self.finish(*pending, Err(error));
         }
         pending.error = error;
@@ -409,7 +395,7 @@ impl Calls {
         }
         pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
         if pending.sent_to.is_none() {
-            if pending.target != Target::AnyServer || pending.attempts_end.is_some() {
+            if pending.target != Target::AnyServer {
                 let error = pending.error;
                 return self.finish(*pending, Err(error));
             }
@@ -494,12 +480,16 @@ fn pick(
 impl PendingCall {
     /// The call for a server that gets it at `now`.
     fn call_at(&self, now: Instant) -> Call {
-        match (&self.call, self.wait) {
+        let mut call = match (&self.call, self.wait) {
             (Call::Forward(forward), Some((wait, end))) if end.since(now) < wait => {
                 Call::Forward(forward.waiting_for(end.since(now)))
             }
             (call, _) => call.clone(),
+        };
+        if let Call::Forward(Forward { request: Request::Tracked(it), .. }) = &mut call {
+            it.1.mark.add_wait(now.since(self.started_at));
         }
+        call
     }
 
     fn wake_at(&self) -> Instant {
@@ -508,9 +498,12 @@ impl PendingCall {
 
     /// Whether an error says what became of a tracked write, and nothing against the server that has sent it.
     const fn is_about_write(&self, error: RpcError) -> bool {
-        use RpcError::{DeadlineExceeded, LeadershipLost, NotExecuted, Unsupported};
+        use RpcError::{DeadlineExceeded, LeadershipLost, NotExecuted, Superseded, Unsupported};
         matches!(self.call, Call::Forward(Forward { request: Request::Tracked(_), .. }))
-            && matches!(error, DeadlineExceeded | LeadershipLost | NotExecuted | Unsupported)
+            && matches!(
+                error,
+                DeadlineExceeded | LeadershipLost | NotExecuted | Superseded | Unsupported
+            )
     }
 
     /// Whether this is a read whose last server had it for so long that a lack of a leader or of a connection would
@@ -563,9 +556,6 @@ impl Origin {
 
 /// The minimum pause after all servers have failed. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);
-
-/// A server that has stopped, or is stopping, refuses a call within this time.
-const REFUSAL_MAX: Duration = Duration::from_millis(100);
 
 /// With the default settings, a connection reports a silent server sooner, and a server that it knows no leader.
 const SLOW_MIN: Duration = Duration::from_secs(5);

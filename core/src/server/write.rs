@@ -20,6 +20,7 @@ use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catal
 
 use super::consensus::Consensus;
 use super::intentions;
+use super::recent_writes::RecentWrites;
 use super::replica::Replica;
 use crate::cx::Cx;
 use crate::local::LocalSync;
@@ -53,6 +54,7 @@ pub(crate) struct Writes {
     lock_results: VecDeque<(RequestId, CommandResult)>,
     quota: Quota,
     mesh: intentions::Unapplied,
+    recent: RecentWrites,
 }
 
 /// An uncommitted entry of this leader.
@@ -73,9 +75,12 @@ impl Writes {
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
-        pending: PendingWrite,
+        mut pending: PendingWrite,
     ) {
-        let PendingWrite { write, mark, .. } = &pending;
+        let PendingWrite { write, mark, held_since, .. } = &mut pending;
+        if let Some(mark) = mark {
+            mark.add_wait(cx.now().since(mem::replace(held_since, cx.now())));
+        }
         if can_propose(cx, consensus, (&write.entry, *mark)) {
             self.propose_write(cx, consensus, replica, id, pending);
         } else if consensus.other_leader().is_some() || asks_others(cx, consensus, *mark) {
@@ -116,6 +121,9 @@ impl Writes {
         let Ok(mut permit) = replica.authorize(cx, entry, write.caller.token) else {
             return cx.reply(id, Restart::Refused);
         };
+        if self.recent.supersede(consensus.raft(), cx.wall(), permit.entry_mut(), mark) {
+            return cx.fail(id, Error::Superseded);
+        }
         if let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut()) {
             return cx.fail(id, refusal.into());
         }
@@ -154,13 +162,14 @@ impl Writes {
         if format < for_conditions && for_conditions <= usable_format(cx, consensus, replica) {
             format = for_conditions;
         }
-        let envelope = Envelope { format, mark };
+        let envelope = Envelope { format, mark: mark.map(|it| Mark { arrival: None, ..it }) };
         let (at, len) = consensus.propose(cx, &mut permit, envelope)?;
+        self.recent.on_proposed(at.index, permit.entry_mut(), mark);
         if let Some(entry) = of_mesh {
             self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
         }
         let entry = permit.into_entry();
-        let envelope = Envelope { format: envelope.format_of(entry), mark };
+        let envelope = Envelope { format: envelope.format_of(entry), ..envelope };
         let is_kept = len <= KEPT_LEN_MAX
             && self.proposed.len() < KEPT_MAX
             && matches!(entry.commands[..], [Command::Kv(Set { .. } | Cas { .. })]);
@@ -378,6 +387,7 @@ impl Writes {
         local: &mut LocalSync,
     ) {
         self.mesh = intentions::Unapplied::default();
+        self.recent = RecentWrites::default();
         for Proposed { proposer, .. } in mem::take(&mut self.proposed) {
             self.fail(cx, consensus, local, proposer, RpcError::LeadershipLost);
         }
@@ -532,6 +542,9 @@ impl Writes {
             }
         }
         let mut permit = replica.authorize(cx, &mut entry, proposal.token)?;
+        if self.recent.supersede(consensus.raft(), cx.wall(), permit.entry_mut(), mark) {
+            return Err(RpcError::Superseded);
+        }
         if proposal.sync.is_none()
             && let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut())
         {

@@ -1,6 +1,7 @@
 //! The writes that this agent has taken, until their clients have a reply.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tribune_api::endpoint::Kind;
 use tribune_api::error::Error;
@@ -10,9 +11,12 @@ use tribune_base::id::Uuid;
 use tribune_base::id_map::IdMap;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_state::receipt::{INQUIRY_MAX, Mark};
+use tribune_state::receipt::{Arrival, INQUIRY_MAX, Mark};
 
-use super::{NUMBERS_OF_WAIT, Tracking, inquiry, ratchet};
+use super::{
+    NUMBERS_OF_WAIT, TRANSIT_MAX, Tracking, WriteOrder, agent_of, first_number_at, inquiry,
+    lane_of, ratchet,
+};
 use crate::call::Call;
 use crate::pending::RequestId;
 use crate::reply::{Reply, Restart};
@@ -36,6 +40,10 @@ pub(crate) struct OwnWrites {
     last_number: u64,
     /// Counts down, because the ids of the shell count up.
     last_call: RequestId,
+    /// The last time in which this agent did not run. Writes may have waited in their sockets since its start.
+    stall: Range<Instant>,
+    /// Until then, the wall clock seems to be behind that of the leader.
+    distrusts_clock_until: Instant,
 }
 
 #[derive(Debug)]
@@ -48,8 +56,7 @@ struct OwnWrite {
     tracking: Option<Tracking>,
     /// The error of the last attempt, while its outcome is open.
     doubt: Option<Error>,
-    /// Whether only inquiries may follow.
-    is_last_attempt: bool,
+    arrived: Instant,
     /// Unlike the agent's own clock, this one goes on while the machine is suspended.
     began: WallTime,
     deadline: Instant,
@@ -85,7 +92,14 @@ impl OwnWrites {
             entropy: Secret(entropy),
             last_number: 0,
             last_call: RequestId(u64::MAX),
+            stall: Instant::START..Instant::START,
+            distrusts_clock_until: Instant::START,
         }
+    }
+
+    /// This agent has not run during this time, although it had work.
+    pub(crate) const fn on_stall(&mut self, stall: Range<Instant>) {
+        self.stall = stall;
     }
 
     /// Takes the write of a client, which waits until `deadline`. Returns the call to execute instead.
@@ -93,7 +107,9 @@ impl OwnWrites {
         &mut self,
         client: RequestId,
         call: Call,
-        (began, mut deadline): (WallTime, Instant),
+        order: WriteOrder,
+        (now, began): (Instant, WallTime),
+        mut deadline: Instant,
     ) -> Call {
         let original = if let Call::Write(write) = &call {
             Original::Write(write.clone())
@@ -104,25 +120,48 @@ impl OwnWrites {
             return call;
         };
         let at = self.free.pop().unwrap_or_else(|| {
-            self.lanes.push((ratchet(&mut self.entropy.0), None));
+            let lane = lane_of(agent_of(self.sync_lane), ratchet(&mut self.entropy.0));
+            self.lanes.push((lane, None));
             self.lanes.len() - 1
         });
         debug_assert!(self.lanes[at].1.is_none(), "a lane has two writes at once");
-        let tracking = self.next_attempt(at, &original, began);
+        let mut tracking = self.next_attempt(at, &original, began);
+        let arrived = if let WriteOrder::Since(it) = order { it } else { now };
+        if order != WriteOrder::Any && !original.waits_for_lock() {
+            tracking.mark.arrival = Some(self.arrival(arrived, tracking.mark.number, (now, began)));
+        }
         self.lanes[at].1 = Some(Box::new(OwnWrite {
             client,
             call: Some(client),
             original,
             tracking: Some(tracking),
             doubt: None,
-            is_last_attempt: false,
+            arrived,
             began,
             deadline,
             wake_at: Instant::NEVER,
         }));
         self.positions.insert(client, at);
         self.check_invariants();
+        tracking.mark.add_wait(now.since(arrived));
         tracking.attach(call)
+    }
+
+    /// Describes when a write has `arrived`, whose first attempt has this number.
+    fn arrival(&self, arrived: Instant, number: u64, (now, wall): (Instant, WallTime)) -> Arrival {
+        let wall_at = |it| wall - now.since(it);
+        let trusts_clock = self.distrusts_clock_until <= now;
+        Arrival {
+            number: if arrived == now { number } else { first_number_at(wall_at(arrived)) },
+            earliest: trusts_clock.then(|| wall_at(self.earliest(arrived))),
+            waited_ms: 0,
+        }
+    }
+
+    /// The earliest time at which a client may have sent a write that has `arrived`.
+    fn earliest(&self, arrived: Instant) -> Instant {
+        let follows_stall = !self.stall.is_empty() && arrived < self.stall.end + BACKLOG_MAX;
+        if follows_stall { arrived.min(self.stall.start) } else { arrived }
     }
 
     /// The mark for the next changes of the agent's own rows.
@@ -133,17 +172,17 @@ impl OwnWrites {
     /// Takes a block of `count` numbers.
     fn next_mark(&mut self, lane: Uuid, count: u64, wall: WallTime) -> Mark {
         // With the clock, numbers also grow after a virtual machine was reset to an earlier state of its memory.
-        let number = (self.last_number + 1).max(wall.0.min(1 << 43) << 20).next_multiple_of(count);
+        let number = (self.last_number + 1).max(first_number_at(wall)).next_multiple_of(count);
         self.last_number = number + count - 1;
-        Mark { lane, number, is_inquiry: false }
+        Mark { lane, number, is_inquiry: false, arrival: None }
     }
 
     fn next_attempt(&mut self, at: usize, original: &Original, wall: WallTime) -> Tracking {
         let needs_seed = matches!(original, Original::Forward(Forward { request: Request::Http(it), .. }, _)
             if it.route().kind != Kind::Key);
-        let waits = matches!(original, Original::Forward(_, wait) if !wait.is_zero());
+        let count = if original.waits_for_lock() { NUMBERS_OF_WAIT } else { 1 };
         Tracking {
-            mark: self.next_mark(self.lanes[at].0, if waits { NUMBERS_OF_WAIT } else { 1 }, wall),
+            mark: self.next_mark(self.lanes[at].0, count, wall),
             seed: needs_seed.then(|| Secret(ratchet(&mut self.entropy.0))),
         }
     }
@@ -160,6 +199,13 @@ impl OwnWrites {
         let client = write.client;
         debug_assert!(id == client || write.call == Some(id), "an earlier call has a position");
         let Some(pause) = write.on_result(wall, result) else {
+            let arrived = write.arrived;
+            // The leader takes a write for late that has only just arrived.
+            if matches!(result, Err(Error::Superseded))
+                && now < self.earliest(arrived) + TRANSIT_MAX
+            {
+                self.distrusts_clock_until = now + DISTRUST;
+            }
             self.remove(client);
             return Some(client);
         };
@@ -180,14 +226,16 @@ impl OwnWrites {
         let next = if write.deadline <= now {
             Next::GiveUp(write.client, write.doubt.take().unwrap_or(Error::Timeout))
         } else {
-            if write.doubt.is_none() && write.tracking.is_some() {
-                write.tracking = Some(self.next_attempt(at, &write.original, wall));
+            if let (None, Some(tracking)) = (&write.doubt, &mut write.tracking) {
+                let arrival = tracking.mark.arrival;
+                *tracking = self.next_attempt(at, &write.original, wall);
+                tracking.mark.arrival = arrival;
             }
             self.last_call.0 -= 1;
             (write.call, write.wake_at) = (Some(self.last_call), write.deadline);
             self.positions.insert(self.last_call, at);
             self.timers.insert((write.wake_at, at));
-            Next::Execute(self.last_call, write.next_call())
+            Next::Execute(self.last_call, write.next_call(now))
         };
         self.lanes[at].1 = Some(write);
         self.check_invariants();
@@ -205,25 +253,6 @@ impl OwnWrites {
         self.free.push(at);
         self.timers.remove(&(write.wake_at, at));
         write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(*it))
-    }
-
-    /// The client of a write has ended its input, so the write is not sent again.
-    ///
-    /// A client that does so at once probably waits for the result. One that has waited has probably given up, and may
-    /// write again. That write takes the lane, so the servers skip this one if it arrives later.
-    pub(crate) fn stop_retrying(&mut self, (now, wall): (Instant, WallTime), client: RequestId) {
-        let Some(at) = self.positions.get(client).copied() else { return };
-        let write = self.lanes[at].1.as_mut().expect("a position belongs to a write");
-        if wall < write.began + HALF_CLOSE_MAX {
-            write.is_last_attempt = true;
-        } else if write.call == Some(client) {
-            self.remove(client);
-        } else {
-            // The first attempt has failed already.
-            self.timers.remove(&(write.wake_at, at));
-            (write.deadline, write.wake_at) = (now, now);
-            self.timers.insert((now, at));
-        }
     }
 
     /// Whether a write has needed more than one call, and has no result yet.
@@ -255,13 +284,7 @@ impl OwnWrite {
             }
             (None, Err(Error::NeedsUpgrade)) => self.tracking = None,
             (Some(_), Err(Error::NotExecuted) | Ok(Reply::Restart(Restart::Refused)))
-                if is_recent && !bug!(X04) =>
-            {
-                if self.is_last_attempt {
-                    *result = Err(Error::NotExecuted);
-                    return None;
-                }
-            }
+                if is_recent && !bug!(X04) => {}
             (
                 Some(doubt),
                 Err(Error::NotExecuted | Error::NeedsUpgrade | Error::Evicted)
@@ -281,7 +304,7 @@ impl OwnWrite {
         Some(Duration::ZERO)
     }
 
-    fn next_call(&self) -> Call {
+    fn next_call(&self, now: Instant) -> Call {
         let is_inquiry = self.doubt.is_some();
         debug_assert!(self.tracking.is_some() || !is_inquiry, "an inquiry would repeat its write");
         let call = match &self.original {
@@ -289,14 +312,18 @@ impl OwnWrite {
             Original::Write(it) => Call::Write(it.clone()),
             Original::Forward(it, wait) => Call::Forward { forward: it.clone(), wait: *wait },
         };
-        match self.tracking {
-            Some(it) => Tracking { mark: Mark { is_inquiry, ..it.mark }, ..it }.attach(call),
-            None => call,
-        }
+        let Some(mut tracking) = self.tracking else { return call };
+        tracking.mark.is_inquiry = is_inquiry;
+        tracking.mark.add_wait(now.since(self.arrived));
+        tracking.attach(call)
     }
 }
 
 impl Original {
+    const fn waits_for_lock(&self) -> bool {
+        matches!(self, Self::Forward(_, wait) if !wait.is_zero())
+    }
+
     /// Planted bug: an entry that may have been executed is sent again.
     fn repeats_entry_by_mistake(&self) -> bool {
         bug!(K12) && matches!(self, Self::Write(_))
@@ -308,47 +335,14 @@ impl Original {
     }
 }
 
-/// A client that only has no more to send ends its input within this time after its request.
-const HALF_CLOSE_MAX: Duration = Duration::from_millis(20);
+/// After a stall, an agent reads the requests that have waited in its sockets within this time.
+const BACKLOG_MAX: Duration = Duration::from_millis(250);
+
+/// A clock that is behind costs one refused attempt in this time.
+const DISTRUST: Duration = Duration::from_secs(60);
 
 /// The pause after an inquiry that has failed.
 const INQUIRY_PAUSE: Duration = Duration::from_millis(100);
 
-#[test]
-fn an_inquiry_pauses_after_an_error_but_not_after_a_change_of_leader() {
-    let (mut writes, now) = (OwnWrites::new(Uuid(1)), (Instant::START, WallTime(0)));
-    let (mut id, write) =
-        (RequestId(1), inquiry::entry(tribune_api::plan::WriteAnswer::Bool, false));
-    writes.begin(id, write, (now.1, Instant::NEVER));
-    for error in [Error::ServerLost, Error::LeadershipLost] {
-        assert_eq!(writes.on_result(now, id, &mut Err(error)), None);
-        let Some(Next::Execute(next, Call::Tracked(_, mark))) = writes.poll(now) else {
-            panic!("no call follows at once")
-        };
-        assert!(mark.is_inquiry);
-        id = next;
-    }
-    assert_eq!(writes.on_result(now, id, &mut Err(Error::Overloaded)), None);
-    assert_eq!(writes.poll_timeout(), Instant::START + INQUIRY_PAUSE);
-}
-
-#[test]
-fn only_a_client_that_has_waited_leaves_its_lane_to_the_next_write() {
-    let write = || inquiry::entry(tribune_api::plan::WriteAnswer::Bool, false);
-    for (waited, is_shared) in [(0, false), (300, true)] {
-        let (mut writes, now) = (OwnWrites::new(Uuid(1)), (Instant::START, WallTime(waited)));
-        let first = writes.begin(RequestId(1), write(), (WallTime(0), Instant::NEVER));
-        writes.stop_retrying(now, RequestId(1));
-        let second = writes.begin(RequestId(2), write(), (now.1, Instant::NEVER));
-        let (Call::Tracked(_, first), Call::Tracked(_, second)) = (first, second) else {
-            panic!("a write is not tracked")
-        };
-        assert_eq!(first.lane == second.lane, is_shared);
-        // Neither client's write is sent again.
-        let mut ended = writes.on_result(now, RequestId(1), &mut Err(Error::ServerLost));
-        if let Some(Next::Execute(inquiry, _)) = writes.poll(now) {
-            ended = writes.on_result(now, inquiry, &mut Err(Error::NotExecuted));
-        }
-        assert_eq!(ended, Some(RequestId(1)));
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 use tribune_base::id::{Index, Uuid};
-use tribune_base::time::{Duration, LeaderTime};
+use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_base::{bug, cbor};
 
 use crate::outcome::{Outcome, Reason, Refusal, has_failed};
@@ -39,6 +39,33 @@ pub struct Mark {
     /// Whether the entry only asks what became of the write.
     #[n(2)]
     pub is_inquiry: bool,
+    /// For the leader, which leaves it out of the log. `None`: the write may follow any other.
+    #[n(3)]
+    pub arrival: Option<Arrival>,
+}
+
+/// When a write has arrived at its first agent.
+#[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
+pub struct Arrival {
+    /// Its place among the [numbers](Mark::number) of that agent. All attempts have the same one.
+    #[n(0)]
+    pub number: u64,
+    /// Its client has not sent it before this time. `None`: that agent's clock seems to be behind.
+    #[n(1)]
+    pub earliest: Option<WallTime>,
+    /// For how many milliseconds agents have held it back since. The time in sockets and networks is not counted.
+    #[n(2)]
+    pub waited_ms: u32,
+}
+
+impl Mark {
+    /// An agent has held the write back for `time`.
+    pub fn add_wait(&mut self, time: Duration) {
+        if let Some(arrival) = &mut self.arrival {
+            let millis = u32::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
+            arrival.waited_ms = arrival.waited_ms.saturating_add(millis);
+        }
+    }
 }
 
 /// What became of a write.

@@ -518,7 +518,8 @@ const SECOND: Envelope = Envelope { format: Format::SECOND, mark: None };
 
 /// Marks, receipts, and the fields of format 2.
 fn second_format(line: &mut impl FnMut(&str, &[u8])) {
-    let mark = |lane, is_inquiry| Some(Mark { lane: Uuid(lane), number: 7, is_inquiry });
+    let mark =
+        |lane, is_inquiry| Some(Mark { lane: Uuid(lane), number: 7, is_inquiry, arrival: None });
     let set = Entry::from(kv::Command::Set { key: "a".into(), value: "v".into(), flags: 7 });
     let entries = [
         ("format 2", None, set.clone()),
@@ -558,7 +559,7 @@ fn only_format_1_stores_folded_values() {
 #[test]
 fn a_backup_has_format_1_and_its_restore_keeps_the_format_and_the_receipts() {
     let marked = |is_inquiry| Envelope {
-        mark: Some(Mark { lane: Uuid(1), number: 1, is_inquiry }),
+        mark: Some(Mark { lane: Uuid(1), number: 1, is_inquiry, arrival: None }),
         ..SECOND
     };
     let [mut first, mut second] = [Store::default(), Store::default()];

@@ -14,6 +14,7 @@ use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::{
     Agent, Answer, Call, Config, Input, Output, RenderJob, Rendered, RequestId, Restored, Uncached,
+    WriteOrder,
 };
 use tribune_raft::PersistSeq;
 use tribune_state::restore::{self, Part};
@@ -90,7 +91,7 @@ impl Server {
     fn ask(&mut self, call: Call) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
-        self.input(Input::Request { id, call, wait_max: None });
+        self.input(Input::Request { id, call, wait_max: None, order: WriteOrder::New });
         id
     }
 
@@ -220,7 +221,10 @@ fn writes_that_arrive_together_share_a_batch() {
     let mut server = Server::leader();
     for n in 0..64 {
         let (id, call) = (RequestId(n), write_call(kv_set(&n.to_string(), "1")));
-        server.agent.handle(server.now, Input::Request { id, call, wait_max: None });
+        server.agent.handle(
+            server.now,
+            Input::Request { id, call, wait_max: None, order: WriteOrder::New },
+        );
     }
     server.drain();
     assert_eq!(server.writes.len(), 1);

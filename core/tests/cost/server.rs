@@ -14,6 +14,7 @@ use tribune_core::request::{Exchange, IncomingRequest, Requester};
 use tribune_core::shell::Start;
 use tribune_core::{
     Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
+    WriteOrder,
 };
 use tribune_shell::exchange::{Progress, advance, environment};
 use tribune_state::kv_history::Rule;
@@ -188,7 +189,10 @@ impl Server {
     pub fn submit(&mut self, call: Call) -> Option<Reply> {
         self.count += 1;
         let id = RequestId(self.count);
-        self.agent.handle(self.now, Input::Request { id, call, wait_max: self.wait_max });
+        self.agent.handle(
+            self.now,
+            Input::Request { id, call, wait_max: self.wait_max, order: WriteOrder::New },
+        );
         self.drain(id)
     }
 

@@ -17,6 +17,7 @@ use super::api::Api;
 use super::execute::execute;
 use crate::admission::Reservation;
 use crate::handle::AgentHandle;
+use crate::http_server::has_input_ended;
 
 /// Begins the exchange of a request.
 pub(super) fn begin<'a>(
@@ -67,6 +68,9 @@ pub(super) async fn run(
             }
             Action::Execute(task) => {
                 let result = execute(agent, exchange, task, api).await;
+                if result.is_err() && has_input_ended() {
+                    exchange.on_input_ended();
+                }
                 with_snapshot(agent, |snapshot| exchange.on_reply(result, snapshot));
             }
             Action::Hold { mut answer, rank } => {

@@ -1,6 +1,5 @@
 //! Executes the [`Task`] of a request. The agent does most of them, and this module those about the process.
 
-use std::future::poll_fn;
 use std::pin::pin;
 
 use tokio::sync::{mpsc, oneshot};
@@ -15,7 +14,6 @@ use super::api::{Api, Reloads};
 use super::{download, login, observation};
 use crate::address;
 use crate::handle::AgentHandle;
-use crate::http_server::may_be_abandoned;
 use crate::limit::Admitted;
 use crate::observe::meter;
 use crate::observe::monitor::Monitor;
@@ -64,15 +62,15 @@ async fn perform(agent: &AgentHandle, task: Box<Task>, api: Option<&Api>) -> Res
         // Few requests come here, and the futures of the others stay small.
         return Box::pin(perform_in_process(agent, *task, api)).await;
     }
-    let (timer, start, mut submitted) = {
-        let Task { step: Step::Submit(call), wait_max, .. } = *task else {
+    let (timer, start, submitted) = {
+        let Task { step: Step::Submit(call), wait_max, order, .. } = *task else {
             unreachable!("see above")
         };
         agent.meter().count(Counter::RpcQuery, matches!(call, Call::Read { .. }).into());
         let timer = meter::write_timer(&call);
-        (timer, timer.map(|_| agent.now()), agent.submit_within(call, wait_max))
+        (timer, timer.map(|_| agent.now()), agent.submit_within(call, wait_max, order))
     };
-    let mut reply = poll_fn(|cx| submitted.poll_for_client(cx, may_be_abandoned)).await;
+    let mut reply = submitted.await;
     if let (Some(timer), Some(start)) = (timer, start) {
         agent.meter().time(timer, agent.now().since(start));
     }
@@ -100,7 +98,7 @@ async fn perform_in_process(
             {
                 return Ok(response.into());
             }
-            agent.submit_within(call, task.wait_max).await
+            agent.submit_within(call, task.wait_max, task.order).await
         }
         (Step::Login(login), _) => login::answer(agent, &login, task.tracking).await,
         (Step::Download(step), _) => download::answer(agent, step).await.map(Reply::Answer),

@@ -3,13 +3,14 @@
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 use tribune_acl::Permissions;
 use tribune_api::agent::XdsList;
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::http::Response;
 use tribune_api::traffic::Traffic;
 use tribune_base::time::{Duration, Instant};
-use tribune_core::admission::{HeldLists, SpareRequests};
+use tribune_core::admission::{HeldLists, SpareRequests, abandoned_len_max};
 use tribune_core::request::dns::AnswerKey;
 use tribune_core::saved_cache::{CacheChange, SavedAnswer};
 use tribune_core::{Pieces, View};
@@ -37,6 +38,8 @@ pub(crate) struct EdgeState {
     pub(super) downloads: Downloads,
     pub(super) gzip: Arc<Gzip>,
     pub(super) spare_requests: Mutex<SpareRequests>,
+    /// A permit for each byte that writes without a client may take.
+    pub(super) abandoned_writes: Arc<Semaphore>,
     /// The long answers that other agents are fetching.
     pub(super) lists: Mutex<HeldLists<HeldAnswer>>,
     pub(super) logins: Verifier,
@@ -75,6 +78,7 @@ impl EdgeState {
             downloads: Downloads::default(),
             gzip: Gzip::new(budget.clone()),
             spare_requests: Mutex::default(),
+            abandoned_writes: Semaphore::new(abandoned_len_max(budget.max())).into(),
             lists: Mutex::default(),
             logins: Verifier::default(),
             traffic: Mutex::new(Traffic::new(u64::from_le_bytes(entropy::secret()))),

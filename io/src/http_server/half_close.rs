@@ -1,8 +1,8 @@
 //! What a connection does after its client has ended its input.
 //!
 //! A client that has given up looks the same as one that only has no more to send, such as `nc`. So the requests go on,
-//! but no write is sent again, and the connection *probes* the client: it writes bytes that mean nothing to a client
-//! that still reads. The machine of a client that has gone answers with a reset, and the next write fails.
+//! and the connection *probes* the client: it writes bytes that mean nothing to a client that still reads.
+//! The machine of a client that has gone answers with a reset, and the next write fails.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,9 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
-use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
-use tribune_base::bug;
 use tribune_base::time::Duration;
 
 /// The requests in progress on a connection.
@@ -25,9 +23,7 @@ pub(super) struct Requests {
     waiting: AtomicUsize,
     /// Whether the response to the newest one still lacks its head.
     lacks_head: AtomicBool,
-    /// Whether their client may have gone.
-    may_be_abandoned: AtomicBool,
-    on_abandoned: Notify,
+    has_input_ended: AtomicBool,
 }
 
 /// A request is in progress until this is dropped.
@@ -45,9 +41,14 @@ pub(super) struct HalfClose {
 
 tokio::task_local!(static REQUESTS: Arc<Requests>);
 
-/// Whether the client of the current task's request may have gone. The task is woken when that changes.
-pub(crate) fn may_be_abandoned() -> bool {
-    REQUESTS.try_with(|it| it.may_be_abandoned.load(Relaxed)).unwrap_or(false)
+/// Whether the client of the current task's request has ended its input, and so may have gone.
+pub(crate) fn has_input_ended() -> bool {
+    REQUESTS.try_with(|it| it.has_input_ended.load(Relaxed)).unwrap_or(false)
+}
+
+/// Runs a request whose connection has ended.
+pub(crate) fn without_client<F: Future>(request: F) -> impl Future<Output = F::Output> {
+    Arc::new(Requests { has_input_ended: true.into(), ..Requests::default() }).scope(request)
 }
 
 impl Requests {
@@ -58,21 +59,9 @@ impl Requests {
         OpenRequest { requests: Arc::clone(self), may_wait }
     }
 
-    /// Runs the task of the connection, for [`may_be_abandoned`].
-    pub(super) fn scope<F: Future>(self: &Arc<Self>, task: F) -> impl Future<Output = F::Output> {
-        REQUESTS.scope(Arc::clone(self), task)
-    }
-
-    /// The same for a request that has a task of its own.
-    pub(super) async fn scope_stream<F: Future + Unpin>(self: Arc<Self>, mut task: F) -> F::Output {
-        let waking = async {
-            tokio::select! {
-                biased;
-                output = &mut task => output,
-                () = self.on_abandoned.notified() => task.await,
-            }
-        };
-        self.scope(waking).await
+    /// Runs the task of the connection or of one of its streams, for [`has_input_ended`].
+    pub(super) fn scope<F: Future>(self: Arc<Self>, task: F) -> impl Future<Output = F::Output> {
+        REQUESTS.scope(self, task)
     }
 
     pub(super) fn lacks_head(&self) -> bool {
@@ -102,7 +91,8 @@ impl Drop for OpenRequest {
 
 impl HalfClose {
     /// The last bytes have arrived at `read_at`.
-    pub(super) fn new(read_at: Instant) -> Self {
+    pub(super) fn new(read_at: Instant, requests: &Requests) -> Self {
+        requests.has_input_ended.store(true, Relaxed);
         let after = |time| Box::pin(sleep_until(read_at + time));
         Self { waiting_ends: after(WAIT_MAX), next_probe: after(FIRST_PROBE), probes: 0 }
     }
@@ -114,15 +104,8 @@ impl HalfClose {
                 && self.waiting_ends.as_mut().poll(cx).is_pending()
     }
 
-    /// Is ready when the next probe is due. Before the first one, it tells the requests that the client may have gone.
+    /// Is ready when the next probe is due.
     pub(super) fn poll_probe(&mut self, cx: &mut Context<'_>, requests: &Requests) -> Poll<()> {
-        if bug!(X05) {
-            return Poll::Pending;
-        }
-        if !requests.may_be_abandoned.swap(true, Relaxed) {
-            requests.on_abandoned.notify_waiters();
-            cx.waker().wake_by_ref();
-        }
         // A request that waits for a change usually ends unanswered, and its client should get no bytes then.
         if requests.short.load(Relaxed) == 0 {
             ready!(self.waiting_ends.as_mut().poll(cx));

@@ -107,7 +107,7 @@ impl Streams {
         let requests = Arc::clone(&self.requests);
         self.opened.notify_one();
         async move {
-            let response = requests.scope_stream(responding.response).await?;
+            let response = requests.scope(responding.response).await?;
             // The budget has a longer body already. The streams that it refuses must make room for the others at once.
             let Body { first, rest } = response.body();
             let len = if rest.is_some() { STREAM_LEN } else { ANSWERED_LEN };

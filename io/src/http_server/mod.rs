@@ -29,7 +29,7 @@ use tribune_base::time::Duration;
 
 pub(crate) use self::body::{Body, Rest};
 pub(crate) use self::gzip::{Gzip, accepts_gzip};
-pub(crate) use self::half_close::may_be_abandoned;
+pub(crate) use self::half_close::{has_input_ended, without_client};
 pub(crate) use self::upload::{BodyLimit, discard_body, read_body};
 use crate::admission::MemoryBudget;
 use crate::limit::SPARE_IDLE_MAX;

@@ -126,7 +126,7 @@ impl<'a, E: Escaper> Socket<'a, E> {
             result => result?,
         }
         if buf.filled().len() == start {
-            self.half_close = Some(HalfClose::new(self.read_at));
+            self.half_close = Some(HalfClose::new(self.read_at, &self.requests));
         }
         Poll::Ready(Ok(()))
     }

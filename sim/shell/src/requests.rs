@@ -7,7 +7,7 @@ use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
 use tribune_core::request::{Exchange, IncomingRequest, Requester};
 use tribune_core::rpc::{self, Forward, IncomingId};
-use tribune_core::{Answer, Call, Input, Reply, RequestId, Step, Tracking};
+use tribune_core::{Answer, Call, Input, Reply, RequestId, Step, Tracking, WriteOrder};
 
 use crate::exchange::{Progress, advance, environment};
 use crate::{Effect, Shell};
@@ -38,6 +38,7 @@ impl<T> Shell<T> {
             Pending { sender: Some(Sender::Client(client)), exchange: None },
             call,
             None,
+            WriteOrder::Any,
         );
     }
 
@@ -106,7 +107,7 @@ impl<T> Shell<T> {
                 Progress::Execute(task) => {
                     if let Step::Submit(call) = task.step {
                         let pending = Pending { sender: Some(sender), exchange: Some(exchange) };
-                        return self.call_agent(pending, call, task.wait_max);
+                        return self.call_agent(pending, call, task.wait_max, task.order);
                     }
                     let response = Response::text(599, "a step of the shell");
                     exchange.on_reply(Ok(response.into()), &snapshot);
@@ -116,11 +117,17 @@ impl<T> Shell<T> {
         }
     }
 
-    fn call_agent(&mut self, pending: Pending<T>, call: Call, wait_max: Option<Duration>) {
+    fn call_agent(
+        &mut self,
+        pending: Pending<T>,
+        call: Call,
+        wait_max: Option<Duration>,
+        order: WriteOrder,
+    ) {
         self.last_request += 1;
         let id = RequestId(self.last_request);
         self.requests.insert(id, pending);
-        self.handle(Input::Request { id, call, wait_max });
+        self.handle(Input::Request { id, call, wait_max, order });
     }
 
     pub(crate) fn on_reply(&mut self, id: RequestId, result: Result<Reply, Error>) {

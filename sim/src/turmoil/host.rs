@@ -323,7 +323,7 @@ impl Host {
         let id = settings.node_id.expect("a scenario gives each node an id");
         let (context, open) =
             (Arc::new(production::context(&settings)), tribune_core::Encryption::Off);
-        let started = WallTime(STARTED.0 + super::now().as_millis() as u64);
+        let started = STARTED + super::now();
         let mut config = production::agent(&settings, context, id, (open, open), started);
         config.raft.append_bytes_max = APPEND_BYTES_MAX;
         let (preamble, is_fast) =
@@ -393,7 +393,7 @@ impl Host {
             settle_max: Duration::from_millis(500),
             tombstone_ttl: Duration::from_secs(900),
             kv_replication: None,
-            started: STARTED,
+            started: STARTED + super::now(),
         }
     }
 }

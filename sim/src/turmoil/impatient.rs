@@ -1,7 +1,9 @@
-//! A scenario with three servers and two client agents. Each agent has a client that gives its writes up at random
-//! moments, and then writes the next value. Servers crash, are cut off, or get their messages late.
+//! A scenario with three servers and two client agents. Five clients give their writes up at random moments. They then write
+//! the next value, through the same agent or another one, or never write that key again. Servers crash, are cut off, or get
+//! their messages late.
 //!
-//! KV-5: once a write is acknowledged, no earlier write of that client takes effect.
+//! * KV-5: once a write is acknowledged, no earlier write of that client takes effect.
+//! * KV-6: an abandoned write without a successor is stored, if a patient write beside it is acknowledged in time.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -29,7 +31,7 @@ struct Progress {
 ///
 /// # Panics
 ///
-/// If an acknowledged value is lost.
+/// If an invariant breaks.
 pub fn run(seed: u64) -> Outcome {
     let mut rng = Rng::stream(seed, "impatient");
     let (trace, progress) = (Trace::default(), Rc::new(Progress::default()));
@@ -37,10 +39,19 @@ pub fn run(seed: u64) -> Outcome {
     let mut hosts = Vec::new();
     for number in 0..AGENTS {
         let servers = (0..SERVERS).map(name).collect();
-        let host = Host { servers, client: SERVERS <= number, ..Host::new(name(number), seed) };
+        // The leader compares a delayed write with its log, so that has the length of production.
+        let host = Host {
+            servers,
+            client: SERVERS <= number,
+            snapshot_entries_min: 8_192,
+            trailing_entries_max: 10_240,
+            ..Host::new(name(number), seed)
+        };
         hosts.push(host.clone());
         sim.host(name(number), move || host.clone().run_with(access(seed)));
-        sim.client(format!("c{number}"), write(number, seed, Rc::clone(&progress), trace.clone()));
+        let own = format!("c{number}");
+        let (rng, progress, trace) = (Rng::stream(seed, &own), Rc::clone(&progress), trace.clone());
+        sim.client(own.clone(), Writer { name: own, agent: number, rng, progress, trace }.run());
     }
     while progress.started.get() < AGENTS {
         sim.step().expect("hosts do not fail by themselves");
@@ -76,38 +87,89 @@ fn draw_fault(rng: &mut Rng) -> Fault {
     }
 }
 
-/// Counts a key up through one agent, and reads it back some time after each acknowledgement.
-async fn write(number: usize, seed: u64, progress: Rc<Progress>, trace: Trace) -> turmoil::Result {
-    let (own, agent) = (format!("c{number}"), name(number));
-    let (mut rng, path) = (Rng::stream(seed, &own), format!("/v1/kv/counter/{number}"));
-    client::until_done(&agent, "PUT", &path, "0").await;
-    progress.started.set(progress.started.get() + 1);
-    let mut value = 0_u64;
-    while !progress.is_healed.get() {
-        value += 1;
-        let longest = Duration::from_millis(16 << rng.below(8));
-        let patience = rng.up_to(longest);
-        let answer = client::call(&agent, "PUT", &path, value.to_string(), patience).await;
-        let status = answer.map(|it| it.status).map_err(|it| it.kind());
-        trace.note(super::now(), &own, format_args!("put {value}: {status:?}"));
-        if status != Ok(200) {
-            sleep(if patience < HASTY { PROBES } else { 2 * LATENCY_MAX }).await;
-            continue;
+/// A client that counts one key after the other up.
+struct Writer {
+    name: String,
+    /// The agent of its next write.
+    agent: usize,
+    rng: Rng,
+    progress: Rc<Progress>,
+    trace: Trace,
+}
+
+/// The least value that a key must have in the end, and the invariant that says so.
+struct Expected {
+    path: String,
+    value: u64,
+    invariant: &'static str,
+}
+
+impl Writer {
+    async fn run(mut self) -> turmoil::Result {
+        client::until_done(&name(self.agent), "PUT", "/v1/kv/started", "").await;
+        self.progress.started.set(self.progress.started.get() + 1);
+        let mut keys = Vec::new();
+        while !self.progress.is_healed.get() {
+            keys.push(self.count_up(format!("/v1/kv/{}/{}", self.name, keys.len())).await);
         }
-        progress.acknowledged.set(progress.acknowledged.get() + 1);
-        sleep(rng.up_to(Duration::from_millis(1_500))).await;
-        let query = format!("{path}?raw&consistent");
-        let read = client::call(&agent, "GET", &query, "", Duration::from_millis(500)).await;
-        if let Some(read) = read.ok().filter(|it| it.status == 200) {
+        sleep(SETTLE).await;
+        for Expected { path, value, invariant } in keys.iter().filter(|it| it.value != 0) {
+            let query = format!("{path}?raw&consistent");
+            let read = client::call(&name(self.agent), "GET", &query, "", SETTLE).await?;
             let stored = String::from_utf8_lossy(&read.body);
-            if stored != value.to_string() {
-                return Err(
-                    format!("KV-5: {path} is {stored} after {value} was acknowledged").into()
-                );
+            if !stored.parse().is_ok_and(|it: u64| *value <= it) {
+                return Err(format!("{invariant}: {path} is '{stored}', and not {value}").into());
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Writes 1, 2 and so on. The last write is acknowledged or abandoned.
+    async fn count_up(&mut self, path: String) -> Expected {
+        let mut expected = Expected { path, value: 0, invariant: "KV-5" };
+        // The leader may not be able to order two abandoned writes of different agents.
+        let mut has_changed_agent = false;
+        for value in 1.. {
+            let longest = Duration::from_millis(16 << self.rng.below(8));
+            let (patience, is_last) = (self.rng.up_to(longest), self.rng.chance(1, 5));
+            let twin = format!("{}/twin", expected.path);
+            let (is_acknowledged, is_twin_acknowledged) =
+                tokio::join!(self.put(&expected.path, value, patience), async {
+                    is_last && self.put(&twin, value, TWIN_MAX).await
+                });
+            if is_acknowledged {
+                expected.value = value;
+                if self.rng.chance(1, 2) {
+                    break;
+                }
+            } else if is_twin_acknowledged && SENT <= patience && !has_changed_agent {
+                (expected.value, expected.invariant) = (value, "KV-6");
+            }
+            if is_last {
+                break;
+            }
+            sleep(2 * LATENCY_MAX).await;
+            if self.rng.chance(1, 3) {
+                self.agent = self.rng.below(AGENTS as u64) as usize;
+                has_changed_agent |= !is_acknowledged;
+                sleep(UNORDERED.saturating_sub(patience)).await;
+            }
+        }
+        sleep(self.rng.up_to(Duration::from_millis(300))).await;
+        expected
+    }
+
+    /// Returns whether the write is acknowledged within `patience`.
+    async fn put(&self, path: &str, value: u64, patience: Duration) -> bool {
+        let agent = name(self.agent);
+        let answer = client::call(&agent, "PUT", path, value.to_string(), patience).await;
+        let status = answer.map(|it| it.status).map_err(|it| it.kind());
+        let note = format_args!("put {path} = {value} at {agent}, for {patience:?}: {status:?}");
+        self.trace.note(super::now(), &self.name, note);
+        let acknowledged = &self.progress.acknowledged;
+        acknowledged.set(acknowledged.get() + u64::from(status == Ok(200)));
+        status == Ok(200)
+    }
 }
 
 const SERVERS: usize = 3;
@@ -117,9 +179,17 @@ const AGENTS: usize = 5;
 
 const FAULTS: usize = 5;
 
-/// A client that gives up sooner can look like one that only has no more to send, until the probes show that it has gone.
-const HASTY: Duration = Duration::from_millis(80);
-const PROBES: Duration = Duration::from_millis(300);
+/// A client has connected and sent its request within this time.
+const SENT: Duration = Duration::from_millis(40);
+
+/// Writes through two agents have no order if they arrive within this time.
+const UNORDERED: Duration = Duration::from_millis(100);
+
+/// A write that takes longer may be near its deadline.
+const TWIN_MAX: Duration = Duration::from_secs(5);
+
+/// All writes have ended after this time.
+const SETTLE: Duration = Duration::from_secs(35);
 
 /// The step of simulated time.
 const TICK: Duration = Duration::from_millis(4);

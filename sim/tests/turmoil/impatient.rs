@@ -6,14 +6,15 @@ use crate::for_each_seed;
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
-fn an_abandoned_write_overwrites_no_later_one() {
+fn an_abandoned_write_is_stored_but_overwrites_no_later_one() {
     for_each_seed(50, |seed| assert!(20 < impatient::run(seed).acknowledged));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
-fn the_planted_bug_that_continues_an_abandoned_write_is_caught() {
-    let bugs = [(tribune_base::bug::Bug::X05, "KV-5")];
+fn the_planted_bugs_of_abandoned_writes_are_caught() {
+    use tribune_base::bug::Bug;
+    let bugs = [(Bug::X05, "KV-5"), (Bug::X06, "KV-6"), (Bug::X07, "KV-5")];
     crate::assert_caught("tests/seeds/impatient.txt", impatient::run, &bugs);
 }

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::Duration;
 
+use serde_json::json;
 use tribune_tests::agent::{Agent, WAIT_MAX, eventually};
 use tribune_tests::client::Client;
 use tribune_tests::datacenter::{Datacenter, Mode};
@@ -34,41 +35,117 @@ fn write_until_acknowledged(agent: &Agent, path: &str) -> u32 {
     value
 }
 
+/// Sends a write, and closes the connection after a moment.
+fn abandon(agent: &Agent, path: &str, body: &str) {
+    let _stream = send(agent, "PUT", path, body);
+    thread::sleep(Duration::from_millis(150));
+}
+
+fn value(agent: &Agent, path: &str) -> String {
+    agent.get(&format!("{path}?raw")).text().to_owned()
+}
+
+/// Time for the writes that should not come.
+const LATE_MAX: Duration = Duration::from_secs(2);
+
 #[test]
 #[ignore = "use .ci/run processes"]
-fn an_abandoned_write_does_not_overwrite_the_next_one_when_the_leader_freezes() {
+fn when_the_leader_freezes_an_abandoned_write_is_stored_but_overwrites_no_later_one() {
     let mut all = Datacenter::start(Mode::Secure);
     for round in 0..3 {
-        let (path, leader) = (format!("/v1/kv/counter/{round}"), all.leader());
-        all.servers[leader].signal("STOP");
-        let acknowledged = write_until_acknowledged(&all.client, &path);
-        all.servers[leader].signal("CONT");
+        let leader = all.leader();
+        let (frozen, other) = (&all.servers[leader], &all.servers[(leader + 1) % 3]);
+        let keys = ["last", "half", "same", "moved", "direct"];
+        let [last, half, same, moved, direct] = keys.map(|it| format!("/v1/kv/{round}/{it}"));
+        assert_eq!(other.put(&last, "old").status, 200);
+        frozen.signal("STOP");
+        drop(send(&all.client, "PUT", &last, "first"));
+        let half_closed = send(other, "PUT", &half, "1");
+        half_closed.shutdown(Shutdown::Write).unwrap();
+        abandon(&all.client, &moved, "abandoned");
+        abandon(&all.client, &last, "second");
+        abandon(frozen, &direct, "abandoned");
+        let acknowledged = [(other, &moved), (other, &direct), (&all.client, &same)]
+            .map(|(agent, path)| (path, write_until_acknowledged(agent, path)));
+        frozen.signal("CONT");
+        assert!(read_to_end(half_closed).ends_with("true"));
         all.wait_until_ready();
-        // Time for the writes that should not come.
-        thread::sleep(Duration::from_secs(2));
-        assert_eq!(all.client.get(&format!("{path}?raw")).text(), acknowledged.to_string());
+        eventually("the last write is stored", || value(&all.client, &last) == "second");
+        thread::sleep(LATE_MAX);
+        assert_eq!(value(&all.client, &last), "second");
+        for (path, acknowledged) in acknowledged {
+            assert_eq!(value(&all.client, path), acknowledged.to_string(), "{path}");
+        }
     }
 }
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_write_that_is_abandoned_in_an_outage_does_not_wait_for_its_end() {
+fn a_write_that_is_abandoned_in_an_outage_is_stored_unless_its_token_is_gone() {
     let mut all = Datacenter::start(Mode::Secure);
+    assert_eq!(all.client.put("/v1/kv/closed", "old").status, 200);
     all.servers.iter_mut().for_each(Agent::kill);
-    let closed = send(&all.client, "PUT", "/v1/kv/gone/closed", "1");
-    let half_closed = send(&all.client, "PUT", "/v1/kv/gone/half-closed", "1");
-    half_closed.shutdown(Shutdown::Write).unwrap();
-    let mut pipelined = send(&all.client, "PUT", "/v1/kv/gone/first", "1");
-    let second = request(&all.client, "PUT", "/v1/kv/gone/second", &"2".repeat(100_000));
-    pipelined.write_all(second.as_bytes()).unwrap();
-    thread::sleep(Duration::from_secs(1));
-    drop((closed, half_closed, pipelined));
-    thread::sleep(Duration::from_secs(1));
+    abandon(&all.client, "/v1/kv/closed", "new");
+    abandon(&all.client, "/v1/kv/refused?token=11111111-2222-3333-4444-555555555555", "1");
+    let whole = request(&all.client, "PUT", "/v1/kv/cut", "12345");
+    let mut cut = TcpStream::connect(all.client.http).unwrap();
+    cut.write_all(&whole.as_bytes()[..whole.len() - 1]).unwrap();
+    drop(cut);
+    thread::sleep(Duration::from_millis(500));
     all.servers.iter_mut().for_each(Agent::spawn);
     all.wait_until_ready();
-    all.client.wait_until_ready();
-    thread::sleep(Duration::from_secs(2));
-    assert_eq!(all.client.get("/v1/kv/gone/?keys").status, 404);
+    eventually("the write is stored", || value(&all.servers[0], "/v1/kv/closed") == "new");
+    thread::sleep(LATE_MAX);
+    for path in ["/v1/kv/refused", "/v1/kv/cut"] {
+        assert_eq!(all.servers[0].get(path).status, 404, "{path}");
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn abandoned_writes_to_the_agent_apply_in_an_outage_and_in_their_order() {
+    let all = Datacenter::start(Mode::Secure);
+    let agent = &all.client;
+    for name in ["quiet", "eager", "old"] {
+        let service = json!({ "Name": name, "Check": { "TTL": "10m" } });
+        assert_eq!(agent.put("/v1/agent/service/register", service.to_string()).status, 200);
+    }
+    let rules = r#"service_prefix "" { policy = "write" }"#;
+    let [known, deleted] = ["known", "deleted"].map(|it| agent.new_token(it, rules));
+    let own = agent.get(&format!("/v1/acl/token/self?token={deleted}")).json();
+    assert_eq!(agent.get(&format!("/v1/agent/services?token={deleted}")).status, 200);
+    let path = format!("/v1/acl/token/{}", own["AccessorID"].as_str().unwrap());
+    assert_eq!(agent.call("DELETE", &path, b"").status, 200);
+    // The agent then asks the servers about each token again.
+    thread::sleep(Duration::from_millis(1_200));
+
+    // This token needs no server for another 0.9 seconds, so its write overtakes the abandoned one.
+    assert_eq!(agent.get(&format!("/v1/agent/services?token={known}")).status, 200);
+    for server in &all.servers {
+        server.signal("STOP");
+    }
+    abandon(agent, "/v1/agent/check/fail/service:eager", "");
+    let passed = agent.put(&format!("/v1/agent/check/pass/service:eager?token={known}"), "");
+    assert_eq!(passed.status, 200);
+    abandon(agent, "/v1/agent/check/pass/service:quiet", "");
+    abandon(agent, "/v1/agent/service/deregister/old", "");
+    abandon(agent, &format!("/v1/agent/service/deregister/quiet?token={deleted}"), "");
+    thread::sleep(LATE_MAX + Duration::from_secs(1));
+
+    let checks = agent.get("/v1/agent/checks").json();
+    let statuses = checks.as_object().unwrap().iter().map(|(id, it)| (&**id, &it["Status"]));
+    let passing = json!("passing");
+    assert_eq!(
+        Vec::from_iter(statuses),
+        [("service:eager", &passing), ("service:quiet", &passing)]
+    );
+}
+
+fn read_to_end(mut stream: TcpStream) -> String {
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
@@ -97,11 +174,9 @@ fn a_half_closed_client_gets_its_response_from_a_slow_cluster() {
     for server in &mut all.servers {
         server.delay_flushes(Duration::from_millis(700));
     }
-    let mut stream = send(&all.client, "PUT", "/v1/kv/slow", "1");
+    let stream = send(&all.client, "PUT", "/v1/kv/slow", "1");
     stream.shutdown(Shutdown::Write).unwrap();
-    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
+    let response = read_to_end(stream);
     assert!(
         response.starts_with("HTTP/1.1 200 OK\r\n") && response.ends_with("true"),
         "{response}"

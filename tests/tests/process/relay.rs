@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use tribune_tests::agent::{Agent, WAIT_MAX};
+use tribune_tests::agent::{Agent, WAIT_MAX, eventually};
 use tribune_tests::client::Client;
 use tribune_tests::datacenter::{Datacenter, Mode};
 
@@ -69,7 +69,7 @@ fn an_agent_that_stops_answers_the_write_of_a_moved_connection() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_write_that_a_moved_connection_abandons_is_not_sent_later() {
+fn a_write_that_a_moved_connection_abandons_goes_on() {
     let mut all = Datacenter::start(Mode::Secure);
     let mut writer = moved(&all.client);
     all.servers.iter_mut().for_each(Agent::kill);
@@ -80,6 +80,5 @@ fn a_write_that_a_moved_connection_abandons_is_not_sent_later() {
     all.servers.iter_mut().for_each(Agent::spawn);
     all.wait_until_ready();
     all.client.wait_until_ready();
-    thread::sleep(Duration::from_secs(2));
-    assert_eq!(all.client.get("/v1/kv/gone").status, 404);
+    eventually("the write is stored", || all.client.get("/v1/kv/gone").status == 200);
 }

@@ -292,9 +292,14 @@ pub enum Error {
     #[error("this request needs a later release: all servers must be upgraded and running")]
     NeedsUpgrade,
 
-    /// The answer to an agent that asks what became of a write. A client gets it only if it has ended its input.
+    /// The answer to an agent that asks what became of a write.
     #[error("the write was not executed")]
     NotExecuted,
+
+    /// A write was delayed, and must not overwrite a later one. Nothing changed. A client gets this only if it has ended
+    /// its input.
+    #[error("the write was not executed, because a later one may have changed the same object")]
+    Superseded,
 
     /// The disk of the log is full. Nothing changed. Free space in the server's data directory.
     #[error("no space left for the log on the leader; free space in its data_dir")]
@@ -423,6 +428,7 @@ impl Error {
             | Self::Timeout
             | Self::ReadTimeout
             | Self::NotExecuted
+            | Self::Superseded
             | Self::ReadInterrupted
             | Self::NotReady => 500,
             Self::Unsupported(_) => 501,

@@ -231,6 +231,11 @@ pub enum InvalidCheck {
 }
 
 impl CheckDefinition {
+    /// The id of the check, if it is registered by itself.
+    pub fn id(&self) -> &str {
+        if self.id.is_empty() { &self.name } else { &self.id }
+    }
+
     /// Reads the body of a request.
     ///
     /// # Errors

@@ -9,7 +9,6 @@ use tribune_state::catalog::copied_len;
 use tribune_state::limits::{Exceeded, Limit, Limits};
 
 use super::LocalServices;
-use super::restore::id_of;
 use crate::definition::{CheckDefinition, ServiceDefinition};
 use crate::memory;
 use crate::sync::Key;
@@ -77,7 +76,7 @@ impl LocalServices {
 
     fn memory_of(&self, check: &CheckDefinition, service: (&str, &[String])) -> (Key, usize) {
         let len = memory::of_check(check, check.output_max(self.config.output_max), service);
-        (Key::Check(id_of(check).to_owned()), len)
+        (Key::Check(check.id().to_owned()), len)
     }
 
     /// Checks the definition of a check together with the other checks of its service.
@@ -91,13 +90,13 @@ impl LocalServices {
         check_texts(definition, limits)?;
         // The check as it is stored.
         let (mut stored, owner) = (definition.clone(), self.tables.services.get(service));
-        stored.id = id_of(definition).to_owned();
+        stored.id = definition.id().to_owned();
         if let Some(owner) = owner.filter(|_| stored.token.is_empty()) {
             stored.token.clone_from(&owner.definition.token);
         }
         let copied = owner.map(|it| (it.row.name.as_str(), &it.row.tags[..])).unwrap_or_default();
         self.admit_memory(vec![self.memory_of(&stored, copied)])?;
-        if self.check(id_of(definition)).is_some_and(|it| it.service_id == *service) {
+        if self.check(definition.id()).is_some_and(|it| it.service_id == *service) {
             return Ok(());
         }
         let count = self.tables.check_count(service) + 1;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_base::time::Instant;
 
 use super::LocalServices;
-use super::restore::{id_of, with_sidecars};
+use super::restore::with_sidecars;
 use crate::definition::{CheckDefinition, ServiceDefinition};
 use crate::output::ChangeSeq;
 use crate::persist;
@@ -47,7 +47,7 @@ impl LocalServices {
             }
         }
         for check in checks {
-            let id = id_of(&check).to_owned();
+            let id = check.id().to_owned();
             self.restore_check(now, check, Origin::Config);
             if self.tables.checks.get(&id).is_some_and(|it| it.origin == Origin::Config) {
                 self.remove_replaced_file(persist::check_path(&id));
@@ -66,7 +66,7 @@ impl LocalServices {
         for id in self.tables.services.iter().filter_map(unmentioned).collect::<Vec<_>>() {
             self.remove_service(&id);
         }
-        let mut mentioned: BTreeSet<_> = checks.iter().map(|it| id_of(it).to_owned()).collect();
+        let mut mentioned: BTreeSet<_> = checks.iter().map(|it| it.id().to_owned()).collect();
         mentioned.extend(services.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
         let unmentioned = |(id, it): (&String, &crate::check::LocalCheck)| {
             (it.origin == Origin::Config && !mentioned.contains(id)).then(|| id.clone())

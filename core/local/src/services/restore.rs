@@ -41,7 +41,7 @@ impl LocalServices {
         self.change = ChangeSeq(self.change.0 + 1);
         let configured = with_sidecars(&config_services);
         let services: BTreeSet<_> = configured.iter().map(|it| it.id().to_owned()).collect();
-        let mut checks: BTreeSet<_> = config_checks.iter().map(|it| id_of(it).to_owned()).collect();
+        let mut checks: BTreeSet<_> = config_checks.iter().map(|it| it.id().to_owned()).collect();
         checks.extend(configured.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
         let mut defined = services.clone();
         defined.extend(records.services.iter().map(|it| it.1.id().to_owned()));
@@ -74,7 +74,7 @@ impl LocalServices {
         for (file, check) in records.checks {
             let orphan = !check.service_id.is_empty()
                 && !self.tables.services.contains_key(&check.service_id);
-            if orphan && !may_return(&check.service_id) || checks.contains(id_of(&check)) {
+            if orphan && !may_return(&check.service_id) || checks.contains(check.id()) {
                 self.purge(file);
             } else if !orphan {
                 self.restore_check(now, check, Origin::Api);
@@ -126,7 +126,7 @@ impl LocalServices {
     }
 
     pub(super) fn restore_check(&mut self, now: Instant, check: CheckDefinition, origin: Origin) {
-        let id = id_of(&check).to_owned();
+        let id = check.id().to_owned();
         if let Err(error) = self.register_check(now, check, origin) {
             self.event(Event::DefinitionRefused { id, reason: error.to_string() });
         }
@@ -176,10 +176,6 @@ impl LocalServices {
 
 /// The time between the runs that confirm restored statuses, so that a thousand checks do not start at once.
 const FIRST_RUN_SPACING: Duration = Duration::from_millis(10);
-
-pub(super) fn id_of(check: &CheckDefinition) -> &str {
-    if check.id.is_empty() { &check.name } else { &check.id }
-}
 
 /// The services and their sidecars, for the ids of both and of their checks.
 pub(super) fn with_sidecars(services: &[ServiceDefinition]) -> Vec<ServiceDefinition> {

@@ -163,7 +163,7 @@ impl Store<AnswerKey> {
         for (key, entry) in
             self.entries.iter().filter(|it| !it.0.is_outdated(view) && now < it.1.expires)
         {
-            let asked = saved_cache::before(view.wall(now), entry.age(now));
+            let asked = view.wall(now) - entry.age(now);
             answers.push(SavedAnswer { key: key.clone(), response: entry.response.clone(), asked });
         }
         answers

@@ -22,7 +22,7 @@ proptest! {
         let services = vec![Service::default(), Service { mesh, ..Service::default() }];
         let checks = vec![Check { kind, ..Check::default() }];
         entry.commands.push(Registration { services, checks, ..Registration::default() }.into());
-        let mark = number.map(|number| Mark { lane: Uuid(1), number, is_inquiry: false });
+        let mark = number.map(|number| Mark { lane: Uuid(1), number, is_inquiry: false, arrival: None });
         let envelope = Envelope { format: Format::SECOND, mark };
         // Another of the commands may need a later format.
         let written = Envelope { format: envelope.format_of(&entry), mark };

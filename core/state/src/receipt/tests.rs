@@ -17,7 +17,8 @@ impl Servers {
         (lane, number): (u128, u64),
         commands: &[Command],
     ) -> (Fate, Vec<Outcome>) {
-        let mark = Mark { lane: Uuid(lane), number, is_inquiry: commands.is_empty() };
+        let mark =
+            Mark { lane: Uuid(lane), number, is_inquiry: commands.is_empty(), arrival: None };
         let envelope = Envelope { format: Format::SECOND, mark: Some(mark) };
         let entry = Entry { clock: self.1, ..commands.to_vec().into() };
         let ([leader, follower], all) = (&mut self.0, Limit::fixed(usize::MAX, "bytes"));
@@ -62,7 +63,7 @@ fn a_write_after_its_inquiry_is_skipped_however_many_others_came_between() {
     (0..=LANES_MAX as u128).for_each(|lane| _ = servers.commit((lane, 2), &read()));
     servers.fail_over();
     let logged = [1, 4, 3, 4, 5].map(|number| {
-        let mark = Some(Mark { lane: Uuid(0), number, is_inquiry: false });
+        let mark = Some(Mark { lane: Uuid(0), number, is_inquiry: false, arrival: None });
         (Index(number), (Envelope { mark, ..Envelope::default() }, Vec::new().into()))
     });
     assert!(servers.0[0].without_late(logged.into_iter()).map(|it| it.0.0).eq([4, 5]));

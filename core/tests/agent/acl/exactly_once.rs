@@ -128,8 +128,9 @@ fn writes_from_a_secondary_datacenter_do_so_too() {
 #[test]
 fn a_server_that_wakes_up_does_not_pass_on_writes_that_another_one_has_executed() {
     assert_eq!(rows_that_go_back(), [""; 0]);
+    // The leader refuses the plain write also because it is older than another one of its key.
     #[cfg(feature = "planted-bugs")]
-    assert_eq!(tribune_base::bug::with(tribune_base::bug::Bug::X01, rows_that_go_back), ROWS);
+    assert_eq!(tribune_base::bug::with(tribune_base::bug::Bug::X01, rows_that_go_back), ROWS[1..]);
 }
 
 const ROWS: [&str; 3] = ["kv/a?raw", "kv/b?raw", "catalog/node/c9"];

@@ -20,9 +20,9 @@ use tribune_core::admission::Origin;
 use tribune_core::request::relay;
 
 use super::head::{Field, Head};
+use super::uncancelled::Uncancelled;
 use super::{response, restore, ui};
 use crate::admission::lock;
-use crate::affinity::Relay;
 use crate::edge::api::Api;
 use crate::edge::client;
 use crate::edge::protection::guard::guard;
@@ -68,7 +68,7 @@ pub(super) fn handle(
             Some(thread) => thread.begin(|| is_relayed(&head, &route, body_len, &api)).await,
             None => None,
         };
-        let (mut _reservation, mut upload) = (None, None);
+        let (mut body_reservation, mut upload) = (None, None);
         let payload = if route.body == BodyFormat::Archive && head.method == Method::Put {
             Payload::Backup(body)
         } else if body.is_end_stream() {
@@ -79,7 +79,7 @@ pub(super) fn handle(
                 .await
             {
                 Ok((bytes, reservation)) => {
-                    _reservation = reservation;
+                    body_reservation = reservation;
                     Payload::Read(bytes)
                 }
                 Err(error) => {
@@ -97,7 +97,22 @@ pub(super) fn handle(
         // Other bodies mean nothing. They are read only because the next request comes after them.
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
         let client = Client { address: from, is_spare, is_body_counted: upload.take().is_some() };
-        let answer = respond(&head, route, payload, client, relay, &api).await;
+        let (answer, head) = match &payload {
+            Payload::Read(body) if route.changes(head.method) && !may_wait => {
+                let (len, own_api) = (body.len() + head.len(), Arc::clone(&api));
+                let write = Box::pin(async move {
+                    let _reservation = body_reservation;
+                    (respond(&head, route, payload, client, &own_api).await, head)
+                });
+                Uncancelled::new(write, len, &api.agent).await
+            }
+            Payload::Read(_) | Payload::Refused(_) | Payload::Backup(_) => {
+                (respond(&head, route, payload, client, &api).await, head)
+            }
+        };
+        if let Some(relay) = relay {
+            relay.finish(answer.rest.is_some() || answer.response.is_worth_compressing()).await;
+        }
         if !is_read {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -151,7 +166,6 @@ async fn respond(
     mut route: Route,
     payload: Payload,
     client: Client,
-    relay: Option<Relay<'_>>,
     api: &Arc<Api>,
 ) -> Streamed {
     let admission = &api.agent.protection().admission;
@@ -219,9 +233,6 @@ async fn respond(
     let mut answer = result.unwrap_or_else(|it| Response::from(it).into());
     complete(&mut answer.response, &request, head, api);
     counted.on_response(&route, &answer.response);
-    if let Some(relay) = relay {
-        relay.finish(answer.rest.is_some() || answer.response.is_worth_compressing()).await;
-    }
     answer.rest = answer.rest.map(|it| counted.with_rest(it));
     answer
 }

@@ -70,6 +70,10 @@ impl Field {
 }
 
 impl Head {
+    pub(super) const fn len(&self) -> usize {
+        self.text.len()
+    }
+
     pub(super) fn new(Parts { method, uri, headers, .. }: &Parts) -> Self {
         let method = match method.as_str() {
             "GET" => Method::Get,

@@ -12,6 +12,7 @@ mod restore;
 #[cfg(test)]
 mod tests;
 mod ui;
+mod uncancelled;
 
 pub use self::listener::listen;
 pub use super::api::{Api, HEAD_LEN, Reloads};

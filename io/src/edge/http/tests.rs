@@ -70,12 +70,16 @@ fn api_with(view: View, budget: usize) -> (Api, mpsc::UnboundedReceiver<ToAgent>
 }
 
 /// Returns a connection that holds `room` bytes in each direction, and the means to stop it. `kept` lives as long.
-fn open(api: Api, room: usize, kept: impl Send + 'static) -> (DuplexStream, watch::Sender<bool>) {
+fn open(
+    api: impl Into<Arc<Api>>,
+    room: usize,
+    kept: impl Send + 'static,
+) -> (DuplexStream, watch::Sender<bool>) {
     let (client, server) = tokio::io::duplex(room);
     let (stop_sender, stop) = watch::channel(false);
-    let kept = (kept, stop_sender.clone());
+    let (api, kept) = (api.into(), (kept, stop_sender.clone()));
     tokio::spawn(async move {
-        serve(Box::pin(server), FROM, Ok(false), api.into(), stop).await;
+        serve(Box::pin(server), FROM, Ok(false), api, stop).await;
         drop(kept);
     });
     (client, stop_sender)

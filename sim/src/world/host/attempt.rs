@@ -225,7 +225,7 @@ impl World {
         it.rendered = None;
         let shell = &mut self.hosts[n].shell;
         shell.attempts.insert(RequestId(shell.next_request), it);
-        self.submit(n, sender, call);
+        self.submit(n, sender, call, task.order);
     }
 
     /// Renders one answer for all requests of a job. Returns the input that reports it to the agent.

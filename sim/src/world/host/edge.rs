@@ -6,7 +6,7 @@ use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
 use tribune_core::request::dns;
 use tribune_core::rpc::{self, Forward, IncomingId};
-use tribune_core::{Answer, Call, Input, PoolKind, Reply, RequestId, join};
+use tribune_core::{Answer, Call, Input, PoolKind, Reply, RequestId, WriteOrder, join};
 
 use super::dns::question;
 use super::{Host, World};
@@ -49,11 +49,15 @@ pub(crate) enum Sender {
 
 impl Host {
     pub(in crate::world) fn submit(&mut self, sender: Sender, call: Call) {
+        self.submit_in_order(sender, call, WriteOrder::Any);
+    }
+
+    fn submit_in_order(&mut self, sender: Sender, call: Call, order: WriteOrder) {
         let id = RequestId(self.shell.next_request);
         self.shell.next_request += 1;
         self.shell.senders.insert(id, sender);
         let wait_max = if let Sender::Agent(_, wait) = sender { Some(wait) } else { None };
-        self.handle(Input::Request { id, call, wait_max });
+        self.handle(Input::Request { id, call, wait_max, order });
     }
 
     /// The id for a row that the next request creates. `n` is the number of this host.
@@ -126,7 +130,7 @@ impl World {
         }
     }
 
-    pub(super) fn submit(&mut self, n: usize, sender: Sender, call: Call) {
+    pub(super) fn submit(&mut self, n: usize, sender: Sender, call: Call, order: WriteOrder) {
         let host = &mut self.hosts[n];
         let id = RequestId(host.shell.next_request);
         if let Call::Lock(lock) | Call::TrackedLock(lock, _) = &call {
@@ -137,7 +141,7 @@ impl World {
         {
             self.oracles.of(n).wakeup.on_read(request, id, read, host.shell.now);
         }
-        host.submit(sender, call);
+        host.submit_in_order(sender, call, order);
     }
 
     pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {

@@ -14,6 +14,7 @@ use tribune_core::security::{Security, TlsStatus};
 use tribune_core::shell::Start;
 use tribune_core::{
     Agent, Attempt, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
+    WriteOrder,
 };
 use tribune_state::Format;
 
@@ -192,7 +193,12 @@ impl World {
                 let id = RequestId(host.shell.next_request);
                 agent.handle(
                     now,
-                    Input::Request { id, call: Source::All.call(pool, addrs), wait_max: None },
+                    Input::Request {
+                        id,
+                        call: Source::All.call(pool, addrs),
+                        wait_max: None,
+                        order: WriteOrder::Any,
+                    },
                 );
             }
         }

@@ -2,7 +2,6 @@
 
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use tokio::task::JoinHandle;
-use tribune_core::shell::ShellInput;
 
 use super::protocol::echo;
 use super::*;
@@ -149,23 +148,23 @@ async fn a_compressed_answer_varies_by_its_encoding_despite_a_configured_header(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_input_cancels_a_stream_only_if_the_client_has_gone() {
+async fn the_end_of_the_input_ends_a_connection_only_if_the_client_has_gone_and_never_a_write() {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let write = b"\0\0\x10\x01\x05\0\0\0\x01\x02\x03PUT\x86\x04\x08/v1/kv/a";
     for has_gone in [false, true] {
         let (api, mut queue) = api(&Store::default());
-        let mut client = open(api, 64 << 10, ()).0;
+        let connection = Arc::new(());
+        let mut client = open(api, 64 << 10, Arc::clone(&connection)).0;
         client.write_all(&[&preface[..], write].concat()).await.unwrap();
         client.shutdown().await.unwrap();
         let Some(ToAgent::Request { client: reply, .. }) = queue.recv().await else {
             panic!("the agent has got no request");
         };
         sleep(Duration::from_millis(50)).await;
-        assert!(matches!(queue.try_recv(), Ok(ToAgent::Shell(ShellInput::StopRetrying(_)))));
         if has_gone {
             drop(client);
             sleep(Duration::from_millis(60)).await;
-            assert!(reply.is_closed());
+            assert!(Arc::strong_count(&connection) == 1 && !reply.is_closed());
             continue;
         }
         sleep(Duration::from_secs(5)).await;

@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use tribune_core::shell::ShellInput;
+use tribune_api::error::Error;
+use tribune_core::WriteOrder;
 
 use super::*;
 
@@ -273,38 +274,95 @@ async fn begin_write(
 ) -> (DuplexStream, mpsc::UnboundedReceiver<ToAgent>, crate::handle::Client) {
     let (api, mut queue) = api(&Store::default());
     let mut client = open(api, 8 << 20, ()).0;
-    let request = format!("PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nb{more}");
-    client.write_all(request.as_bytes()).await.unwrap();
-    let Some(ToAgent::Request { client: reply, .. }) = queue.recv().await else {
-        panic!("the agent has got no request");
-    };
+    client.write_all(format!("{WRITE}{more}").as_bytes()).await.unwrap();
+    let reply = next_request(&mut queue).await;
     (client, queue, reply)
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_client_that_closes_its_connection_cancels_its_write() {
-    let write =
-        |len| format!("PUT /v1/kv/b HTTP/1.1\r\nContent-Length: {len}\r\n\r\n{}", "b".repeat(len));
-    let (long, many) = (write(400_000), write(1_000).repeat(500));
-    for more in ["", "\r\n", "GET /v1/kv/a HTTP/1.1\r\n\r\n", &long, &long[..5_000], &many] {
-        for (patience, end) in [(0, 110), (300, 305), (20_000, 20_005)] {
-            let (client, _queue, reply) = begin_write(more).await;
-            sleep(Duration::from_millis(patience)).await;
-            assert!(!reply.is_closed());
-            drop(client);
-            sleep(Duration::from_millis(end - patience)).await;
-            assert!(reply.is_closed(), "{} more bytes, after {patience} ms", more.len());
+const WRITE: &str = "PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nb";
+
+/// Waits for the next request to the agent, and returns the means to reply.
+async fn next_request(queue: &mut mpsc::UnboundedReceiver<ToAgent>) -> crate::handle::Client {
+    loop {
+        if let ToAgent::Request { client, .. } = queue.recv().await.unwrap() {
+            return client;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_closed_client_gets_the_whole_response_of_its_one_attempt() {
+async fn a_closed_connection_ends_but_its_write_goes_on() {
+    let write =
+        |len| format!("PUT /v1/kv/b HTTP/1.1\r\nContent-Length: {len}\r\n\r\n{}", "b".repeat(len));
+    let (long, many) = (write(400_000), write(1_000).repeat(500));
+    for more in ["", "\r\n", "GET /v1/kv/a HTTP/1.1\r\n\r\n", &long, &long[..5_000], &many] {
+        for (patience, end) in [(0, 110), (300, 305), (20_000, 20_005)] {
+            let (api, mut queue) = api(&Store::default());
+            let connection = Arc::new(());
+            let mut client = open(api, 8 << 20, Arc::clone(&connection)).0;
+            client.write_all(format!("{WRITE}{more}").as_bytes()).await.unwrap();
+            let reply = next_request(&mut queue).await;
+            sleep(Duration::from_millis(patience)).await;
+            drop(client);
+            sleep(Duration::from_millis(end - patience)).await;
+            assert_eq!(
+                Arc::strong_count(&connection),
+                1,
+                "{} more bytes, after {patience} ms",
+                more.len()
+            );
+            reply.send(Err(Error::Superseded)).unwrap();
+            sleep(Duration::from_secs(1)).await;
+            assert!(queue.try_recv().is_err(), "the write or a further one is submitted");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_superseded_write_is_submitted_again_only_if_its_client_is_known_to_wait() {
+    let (_client, mut queue, reply) = begin_write("").await;
+    reply.send(Err(Error::Superseded)).unwrap();
+    let Some(ToAgent::Request { order: WriteOrder::Any, .. }) = queue.recv().await else {
+        panic!("the write is not submitted again");
+    };
+
+    let (mut client, _queue, reply) = begin_write("").await;
+    client.shutdown().await.unwrap();
+    sleep(Duration::from_millis(1)).await;
+    reply.send(Err(Error::Superseded)).unwrap();
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 500 ") && answer.contains("not executed"), "{answer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_without_a_client_have_a_limit_and_wait_for_the_upgrade_of_the_servers() {
+    for (orders_writes, want) in [(true, 3), (false, 0)] {
+        let (api, mut queue) = api(&Store::default());
+        let api = Arc::new(api);
+        api.agent.publish(View { orders_writes, ..View::clone(&api.agent.view()) });
+        let room = &api.agent.shared().edge.abandoned_writes;
+        room.forget_permits(room.available_permits() - 3 * (CONNECTION_LEN + 100));
+        let mut replies = Vec::new();
+        for _ in 0..5 {
+            let mut client = open(Arc::clone(&api), 8 << 20, ()).0;
+            client.write_all(WRITE.as_bytes()).await.unwrap();
+            replies.push(next_request(&mut queue).await);
+        }
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(replies.iter().filter(|it| !it.is_closed()).count(), want);
+        drop(replies);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(room.available_permits(), 3 * (CONNECTION_LEN + 100));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_half_closed_client_gets_the_whole_response() {
     for (more, millis) in [("", 10), ("", 150), ("", 25_000), ("\n", 150)] {
-        let (mut client, mut queue, reply) = begin_write(more).await;
+        let (mut client, _queue, reply) = begin_write(more).await;
         client.shutdown().await.unwrap();
         sleep(Duration::from_millis(millis)).await;
-        assert!(matches!(queue.try_recv(), Ok(ToAgent::Shell(ShellInput::StopRetrying(_)))));
         reply.send(Ok(Response::text(200, "true").into())).unwrap();
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.unwrap();

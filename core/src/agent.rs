@@ -15,13 +15,11 @@ use std::sync::Arc;
 use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
-use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
-use tribune_state::receipt::Mark;
 use tribune_state::{Format, Snapshot, Store};
 
 use crate::call::Call;
@@ -45,7 +43,7 @@ use crate::membership::claims::Claims;
 use crate::membership::user_event::UserEvents;
 use crate::news::News;
 use crate::output::Output;
-use crate::pending::{PendingOperatorCall, PendingRead, PendingWrite, RequestId, ServerRequest};
+use crate::pending::{PendingOperatorCall, PendingRead, RequestId, ServerRequest};
 use crate::pool_kind::PoolKind;
 use crate::problems::Problems;
 use crate::reply::Reply;
@@ -263,10 +261,8 @@ impl Agent {
         match input {
             ShellInput::WallClock(wall) => {
                 self.detect_stall(now);
-                if self.cx.follow_clock(now, wall)
-                    && let Some(server) = &mut self.server
-                {
-                    server.on_clock_set(&mut self.cx, &mut self.membership);
+                if self.cx.follow_clock(now, wall) {
+                    self.on_clock_set();
                 }
             }
             ShellInput::Handshake { address, clusters } => {
@@ -283,9 +279,17 @@ impl Agent {
             }
             ShellInput::CacheSaved(result) => {
                 self.cx.advance(now);
-                self.saving.on_saved(now, result);
+                self.end_cache_save(result);
             }
         }
+    }
+
+    fn on_clock_set(&mut self) {
+        if let Some(server) = &mut self.server {
+            return server.on_clock_set(&mut self.cx, &mut self.membership);
+        }
+        self.lookups.follow_clock(&self.cx);
+        self.saving.on_clock_set();
     }
 
     /// The next work for another thread. Ask after the outputs of each step are executed.
@@ -579,18 +583,6 @@ impl Agent {
         Ok(self.membership.is_alone(pool)? || pool == PoolKind::Lan && misses_servers())
     }
 
-    fn write(
-        &mut self,
-        id: RequestId,
-        write: Write,
-        mark: Option<Mark>,
-        wait_max: Option<Duration>,
-    ) {
-        let (leader_deadline, held_since) = (self.cx.leader_deadline(wait_max), self.cx.now());
-        let write = PendingWrite { write, mark, held_since, leader_deadline };
-        self.start_request(id, ServerRequest::Write(write));
-    }
-
     /// Executes a request that needs the replicated state.
     fn start_request(&mut self, id: RequestId, request: ServerRequest) {
         match &mut self.server {
@@ -638,6 +630,10 @@ impl Agent {
     /// A call to another agent has ended.
     fn on_call_result(&mut self, ended: CallResult) {
         let CallResult { origin, target, result, was_slow } = ended;
+        let is_answer = result.as_ref().err().is_none_or(|it| it.is_final());
+        if is_answer && matches!(target, Target::AnyServer | Target::Server(_)) {
+            self.saving.allow_saves();
+        }
         let Self { cx, membership, local, leave, server, .. } = self;
         match (origin, server) {
             (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),

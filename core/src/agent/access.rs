@@ -76,6 +76,7 @@ impl Agent {
         }
         if self.server.is_none() && new.is_on() && !self.cx.acl().is_on() {
             self.cx.event(Event::TokenChanged(None));
+            self.saving.allow_saves();
         }
         *self.cx.acl_mut() = new;
         self.backlog.outdate();

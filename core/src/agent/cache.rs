@@ -1,8 +1,10 @@
 //! A client agent's part in the [saved cache](crate::saved_cache).
 
-use std::iter;
+use std::collections::BTreeSet;
+use std::{iter, mem};
 
 use tribune_api::diagnosis::{Finding, Severity};
+use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
@@ -24,6 +26,11 @@ pub(super) struct SavedCacheState {
     knows_dns_token: bool,
     /// Why the last save has failed.
     error: Option<String>,
+    /// Whether the file of an earlier run stays as it is, because no server has answered yet.
+    keeps_file: bool,
+    /// The tokens that may get answers from the file, and from the one that is being written.
+    in_file: BTreeSet<Option<Digest>>,
+    in_next_file: BTreeSet<Option<Digest>>,
 }
 
 impl SavedCacheState {
@@ -31,9 +38,14 @@ impl SavedCacheState {
         self.schedule.on_change(Some(change));
     }
 
-    pub(super) fn on_saved(&mut self, now: Instant, result: Result<usize, String>) {
-        self.schedule.end(now, result.as_ref().ok().copied());
-        self.error = result.err();
+    /// The dates in the file are those of the former clock.
+    pub(super) fn on_clock_set(&mut self) {
+        self.schedule.on_change(self.schedule.is_in_use().then_some(CacheChange::Names));
+    }
+
+    /// The agent has learnt something that the file of an earlier run may contradict.
+    pub(super) const fn allow_saves(&mut self) {
+        self.keeps_file = false;
     }
 }
 
@@ -47,15 +59,21 @@ impl Agent {
         };
         // The new file lacks what this agent may no longer use.
         self.saving.schedule.on_change(Some(CacheChange::Names));
+        self.saving.keeps_file = true;
         let all = self.read_cache(age_max, file).unwrap_or_else(|reason| {
-            let problem =
-                format!("The file {PATH} in the data directory {reason}, and is ignored.");
+            // The clock may be ahead.
+            self.saving.keeps_file &= matches!(reason, CacheFileError::Expired);
             let advice = "The agent fills its cache again from its servers.";
-            let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
-            self.cx.event(Event::Found(Box::new(finding)));
+            self.warn_of_cache(&format!("{reason}, and is ignored"), advice);
             Vec::new()
         });
         RestoredAnswers { all, age_max }
+    }
+
+    fn warn_of_cache(&mut self, problem: &str, advice: &str) {
+        let problem = format!("The file {PATH} in the data directory {problem}.");
+        let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
+        self.cx.event(Event::Found(Box::new(finding)));
     }
 
     fn read_cache(
@@ -64,38 +82,71 @@ impl Agent {
         file: &mut dyn CacheFile,
     ) -> Result<Vec<SavedAnswer>, CacheFileError> {
         let (Head { confirmation, .. }, mut reader) = Reader::open(&self.cx, file)?;
-        let (scope, nearby) = (self.saving.scope, (&self.membership, self.local.services()));
-        let age = saved_cache::age(confirmation.at, self.cx.wall());
-        let until = self.cx.now() + age_max.saturating_sub(age);
-        let subjects = iter::from_fn(|| reader.next_subject());
-        let mut subjects = subjects.filter(|it| scope.covers(&it.subject)).peekable();
+        let is_clock_behind = self.cx.wall() + CLOCK_TOLERANCE < confirmation.at;
+        if is_clock_behind {
+            let advice =
+                "Set the clock. Until then, tokens that expire get no answers from this file.";
+            self.warn_of_cache("has a date in the future, so its age is unknown", advice);
+        }
+        let (saving, nearby) = (&mut self.saving, (&self.membership, self.local.services()));
+        let subjects = iter::from_fn(|| reader.next_subject()).filter_map(|mut it| {
+            saving.in_file.extend(it.views.iter().map(|it| it.token));
+            it.views.retain(|it| !is_clock_behind || it.grant.expires.is_none());
+            let is_covered = saving.scope.covers(&it.subject);
+            // Keys that are no longer to be saved leave the disk at once.
+            saving.keeps_file &= is_covered;
+            is_covered.then_some(it)
+        });
+        let mut subjects = subjects.peekable();
         let has_subjects = subjects.peek().is_some();
         if has_subjects {
-            if age_max <= age {
+            if age_max <= saved_cache::age(confirmation.at, self.cx.wall()) {
                 return Err(CacheFileError::Expired);
             }
-            self.lookups.restore(&mut self.cx, nearby, confirmation, until, &mut subjects);
+            self.lookups.restore(&mut self.cx, nearby, confirmation, age_max, &mut subjects);
         }
         drop(subjects);
-        let (answers, tokens) = reader.finish()?;
+        let (mut answers, tokens) = reader.finish()?;
         if !has_subjects && !answers.is_empty() {
-            self.lookups.restore(&mut self.cx, nearby, confirmation, until, &mut iter::empty());
+            self.lookups.restore(&mut self.cx, nearby, confirmation, age_max, &mut iter::empty());
         }
         for saved in &tokens {
             self.tokens.add_to_watch(saved.token);
+            self.saving.in_file.insert(saved.token);
+            if is_clock_behind && saved.expires.is_some() {
+                answers.retain(|it| it.key.token() != saved.token);
+            }
         }
         self.saving.tokens = tokens;
         self.review_restored_tokens();
         Ok(answers)
     }
 
+    pub(super) fn end_cache_save(&mut self, result: Result<usize, String>) {
+        let Self { cx, saving, tokens, .. } = self;
+        saving.schedule.end(cx.now(), result.as_ref().ok().copied());
+        saving.error = result.err();
+        if saving.error.is_none() {
+            saving.in_file = mem::take(&mut saving.in_next_file);
+        } else if cx.acl().is_on() {
+            // The file may outlast the views whose server would report the end of their token.
+            for token in &saving.in_file {
+                tokens.add_to_watch(*token);
+            }
+        }
+    }
+
     pub(super) fn due_cache_job(&mut self) -> Option<CacheJob> {
         let change = self.lookups.take_change(self.saving.scope);
         self.saving.schedule.on_change(change);
+        let changed = self.tokens.take_changed();
+        if self.saving.error.is_some() && !changed.is_disjoint(&self.saving.in_file) {
+            self.saving.schedule.on_change(Some(CacheChange::Revocation));
+        }
         if self.saving.schedule.is_in_use() {
             let token = self.cx.acl().dns_token().map(|it| it.digest);
             let is_known = self.tokens.version_of(token).is_some();
-            if std::mem::replace(&mut self.saving.knows_dns_token, is_known) != is_known {
+            if mem::replace(&mut self.saving.knows_dns_token, is_known) != is_known {
                 self.saving.schedule.on_change(Some(CacheChange::Names));
             }
         }
@@ -104,8 +155,7 @@ impl Agent {
 
     /// The cache to save after the agent has stopped, and after any save in progress has ended.
     pub fn last_cache_job(&mut self) -> Option<CacheJob> {
-        let is_in_use = self.saving.scope != CacheScope::Off && self.saving.schedule.is_in_use();
-        is_in_use.then(|| self.cache_job())
+        (self.may_save() && self.saving.schedule.is_in_use()).then(|| self.cache_job())
     }
 
     /// That the last save has failed.
@@ -113,8 +163,7 @@ impl Agent {
         let (node, error) = (&self.cx.config().name, self.saving.error.as_ref()?);
         let problem =
             format!("{node} cannot write the file {PATH} in its data directory: {error}.");
-        let advice =
-            "Check the disk. After a restart without servers, the agent will not know its names.";
+        let advice = "Check the disk. After a restart without servers, the agent will lack the changes since its last save.";
         Some(Severity::Warning.finding("cache_unsaved", node, problem, advice))
     }
 
@@ -140,8 +189,12 @@ impl Agent {
         self.next_save().min(expiry.unwrap_or(Instant::NEVER))
     }
 
+    fn may_save(&self) -> bool {
+        self.saving.scope != CacheScope::Off && !self.saving.keeps_file
+    }
+
     fn next_save(&self) -> Instant {
-        if self.saving.scope == CacheScope::Off || !self.is_acting() {
+        if !self.may_save() || !self.is_acting() {
             return Instant::NEVER;
         }
         self.saving.schedule.due(self.lookups.is_cut_off())
@@ -150,12 +203,15 @@ impl Agent {
     fn cache_job(&mut self) -> CacheJob {
         let Self { cx, tokens, lookups, saving, local, .. } = self;
         saving.schedule.on_change(lookups.take_change(saving.scope));
-        let tokens = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
-        CacheJob {
-            head: Head::new(cx, lookups.confirmation(cx)),
-            subjects: lookups.to_saved(saving.scope, local.services()),
-            tokens,
-            has_revocation: saving.schedule.begin() == CacheChange::Revocation,
-        }
+        let tokens: Vec<_> = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
+        let subjects = lookups.to_saved(saving.scope, local.services());
+        let of_views = subjects.iter().flat_map(|it| &it.1).map(|it| it.token);
+        let dns_token = cx.acl().dns_token().map(|it| it.digest);
+        saving.in_next_file = of_views.chain([dns_token]).collect();
+        let head = Head::new(cx, lookups.confirmation(cx));
+        CacheJob { head, subjects, tokens, has_revocation: saving.schedule.begin() }
     }
 }
+
+/// A time service may set a clock back by this much without its having been wrong.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);

@@ -1,13 +1,14 @@
 //! The agent's part in [exactly-once writes](crate::tracking).
 
+use tribune_api::plan::Write;
 use tribune_base::id::Uuid;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::Format;
-use tribune_state::receipt::INQUIRY_MAX;
+use tribune_state::receipt::{INQUIRY_MAX, Mark};
 
 use super::Agent;
 use crate::call::Call;
-use crate::pending::RequestId;
+use crate::pending::{PendingWrite, RequestId, ServerRequest};
 use crate::rpc::{Forward, Request};
 use crate::tracking::{Next, OwnWrites, TRANSIT_MAX, WriteOrder};
 
@@ -49,6 +50,19 @@ impl Agent {
             Some(writes) => writes.begin(id, call, order, now, deadline),
             None => call,
         }
+    }
+
+    /// Commits an entry, or an inquiry about one.
+    pub(super) fn write(
+        &mut self,
+        id: RequestId,
+        write: Write,
+        mark: Option<Mark>,
+        wait_max: Option<Duration>,
+    ) {
+        let (leader_deadline, held_since) = (self.cx.leader_deadline(wait_max), self.cx.now());
+        let write = PendingWrite { write, mark, held_since, leader_deadline };
+        self.start_request(id, ServerRequest::Write(write));
     }
 
     /// Whether a call is a write that should ask for a receipt.

@@ -22,10 +22,10 @@ use tribune_api::http::Response;
 use tribune_api::memory::SHORT_LEN_MAX;
 use tribune_api::repeated::outlasts;
 use tribune_base::bug;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 
 pub use self::http::CachedRead;
-use super::saved_cache::CacheChange;
+use super::saved_cache::{self, CacheChange};
 use crate::view::View;
 
 /// The last answers for one protocol. The shell keeps them for all its threads.
@@ -150,8 +150,8 @@ pub(crate) struct Entry {
     pub(crate) asked: Instant,
     /// The age at that time. It is not zero if an earlier run of the agent has asked.
     initial_age: Duration,
-    /// When it becomes too old for any lookup, if it is from an earlier run.
-    expires: Instant,
+    /// The date of such an answer, and the age at which it becomes too old for any lookup.
+    restored: Option<(WallTime, Duration)>,
     is_empty: bool,
     len: usize,
     /// When the servers have last failed to answer, or were last asked since then.
@@ -172,6 +172,9 @@ impl<K: Key> StoreLookup<K> {
         now: Instant,
         is_refreshing: bool,
     ) -> Plan {
+        if let Some(entry) = store.best(&self.key) {
+            entry.follow_clock(view, now);
+        }
         let left = |timeout| (self.began + timeout).since(now);
         match store.plan(now, &self.key, &self.terms(view), is_refreshing) {
             Plan::Join(timeout) | Plan::Ask(Some(timeout)) if left(timeout).is_zero() => {
@@ -312,7 +315,7 @@ impl<K: Key> Store<K> {
             response,
             asked,
             initial_age: Duration::ZERO,
-            expires: Instant::NEVER,
+            restored: None,
             is_empty,
             len,
             failed: None,
@@ -374,10 +377,16 @@ impl Entry {
     }
 
     fn age(&self, now: Instant) -> Duration {
-        if self.expires <= now {
-            return Duration::MAX;
+        let age = now.since(self.asked).saturating_add(self.initial_age);
+        if self.restored.is_some_and(|(_, age_max)| age_max <= age) { Duration::MAX } else { age }
+    }
+
+    /// The wall clock may show that a restored answer is older than it seemed.
+    fn follow_clock(&mut self, view: &View, now: Instant) {
+        if let Some((date, _)) = self.restored {
+            let age = saved_cache::age(date, view.wall(now));
+            self.initial_age = self.initial_age.max(age.saturating_sub(now.since(self.asked)));
         }
-        now.since(self.asked).saturating_add(self.initial_age)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribune_base::id::{ClusterId, Index, ServerId};
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::catalog::Name;
 use tribune_state::format::Format;
 
@@ -50,6 +50,8 @@ pub(super) struct Link {
     cluster: Option<ClusterId>,
     /// The greatest index of a delivery or a write. A server that is behind it confirms nothing.
     floor: Index,
+    /// The date of the restored views, until a server confirms them.
+    restored_at: Option<WallTime>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +127,7 @@ impl Link {
 
     /// What a server has last said about the views.
     pub(super) fn confirmation(&self, cx: &Cx) -> Confirmation {
-        let at = cx.wall() - self.contact.age(cx.now());
+        let at = self.restored_at.unwrap_or_else(|| cx.wall() - self.contact.age(cx.now()));
         Confirmation { cluster: self.cluster, through: self.contact.through, at }
     }
 
@@ -133,7 +135,13 @@ impl Link {
     pub(super) fn restore(&mut self, cx: &Cx, Confirmation { cluster, through, at }: Confirmation) {
         let lag = saved_cache::age(at, cx.wall());
         self.contact = Contact { through, confirmed_at: cx.now(), lag, ..Contact::default() };
-        (self.cluster, self.floor) = (cluster, through);
+        (self.cluster, self.floor, self.restored_at) = (cluster, through, Some(at));
+    }
+
+    /// The wall clock may show that the restored views are older than it seemed.
+    pub(super) fn follow_clock(&mut self, cx: &Cx) {
+        let age = self.restored_at.map(|it| saved_cache::age(it, cx.wall())).unwrap_or_default();
+        self.contact.lag += age.saturating_sub(self.contact.age(cx.now()));
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
@@ -156,6 +164,7 @@ impl Link {
             let confirmed_at = now.min(open.sent + held);
             let lease_until = (self.barrier <= open.sequence).then_some(confirmed_at + LEASE);
             let (through, is_cut_off) = (index, false);
+            self.restored_at = None;
             self.contact =
                 Contact { through, confirmed_at, lag, lease_until, has_leader, is_cut_off };
         } else if self.contact.through != Index(0) {

@@ -11,7 +11,7 @@ use tribune_api::plan::Read;
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::Member;
 use tribune_local::{ChangeSeq, LocalServices};
 use tribune_state::catalog::Name;
@@ -53,6 +53,8 @@ pub(crate) struct Lookups {
     hearing: Hearing,
     /// When the views from an earlier run become too old, unless a server has updated them.
     restored_until: Option<Instant>,
+    /// The same by the wall clock, which may be set meanwhile.
+    restored_expiry: WallTime,
     /// While the views may lack changes of this agent's services: the last change that they show, and when they stop
     /// showing any although the catalog lacks some.
     own: Option<(ChangeSeq, Instant)>,
@@ -341,16 +343,18 @@ impl Lookups {
         times.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
 
-    /// Adds the views of an earlier run. Unless a server updates them, they end at `until`.
+    /// Adds the views of an earlier run. Unless a server updates them, they end at the age `age_max`.
     pub(crate) fn restore(
         &mut self,
         cx: &mut Cx,
         nearby: Nearby<'_>,
         confirmation: Confirmation,
-        until: Instant,
+        age_max: Duration,
         subjects: &mut dyn Iterator<Item = SavedSubject>,
     ) {
-        self.restored_until = Some(until);
+        (self.restored_until, self.restored_expiry) =
+            (Some(cx.now() + age_max), confirmation.at + age_max);
+        self.follow_clock(cx);
         let (now, size_max) = (cx.now(), cx.config().context.views_max);
         self.link.restore(cx, confirmation);
         self.link.joins_until = now + patience(cx);
@@ -360,6 +364,13 @@ impl Lookups {
             Vec::new()
         });
         self.published.0 = self.link.contact;
+    }
+
+    /// Brings the end of the restored views forward, if the wall clock shows that they are older than it seemed.
+    pub(crate) fn follow_clock(&mut self, cx: &Cx) {
+        let left = Duration::from_millis(self.restored_expiry.0.saturating_sub(cx.wall().0));
+        self.restored_until = self.restored_until.map(|it| it.min(cx.now() + left));
+        self.link.follow_clock(cx);
     }
 
     pub(crate) fn confirmation(&self, cx: &Cx) -> Confirmation {

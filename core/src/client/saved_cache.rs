@@ -10,8 +10,11 @@
 //! * The file has the digests of tokens, and never their secrets.
 //! * What the file restores answers only while no server does, and under the rules of any outage. Its age goes on counting,
 //!   up to a limit.
-//! * After a token has lost rows, the file is replaced at once. If a save fails, the shell removes the file.
+//! * After a token has lost rows, the file is replaced at once. If that fails, the shell removes the file. It keeps the file
+//!   after any other failed save, and the agent then watches the tokens in it.
 //! * A file that is damaged, too old, or from another agent or cluster, is ignored with a warning.
+//! * The clock may be wrong at a start, so the file stays as it is until a server has answered. A date in the future leaves the
+//!   age unknown. It then counts from the start until the clock is set, and tokens that expire get no answers.
 
 mod file;
 mod schedule;
@@ -163,8 +166,7 @@ impl CacheJob {
     }
 }
 
-/// The age of what was saved `then`. A date in the future shows that the clock is wrong by at least that much, and the
-/// age may be as large.
+/// The age of what was saved `then`, or zero if that is in the future.
 pub(crate) const fn age(then: WallTime, now: WallTime) -> Duration {
-    Duration::from_millis(now.0.abs_diff(then.0))
+    Duration::from_millis(now.0.saturating_sub(then.0))
 }

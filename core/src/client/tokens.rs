@@ -3,7 +3,7 @@
 
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_acl::Caller;
 use tribune_api::acl::internal::TokenRules;
@@ -33,6 +33,8 @@ pub(crate) struct Tokens {
     /// Invariant: the sum of all [`Known::len`].
     len: usize,
     watch: Watch,
+    /// The tokens that have ended or got other permissions since [`Self::take_changed`].
+    changed: BTreeSet<Option<Digest>>,
     /// The last result of [`Self::next_fallback`].
     last_fallback: Instant,
 }
@@ -148,7 +150,7 @@ impl Tokens {
     fn remember(&mut self, cx: &mut Cx, token: Option<Digest>, known: Known) {
         let (old, len_max) = (self.known.remove(&token), cx.config().context.state_max / 4);
         if old.as_ref().is_some_and(|it| it.caller != known.caller) {
-            cx.event(Event::TokenChanged(token));
+            self.on_changed(cx, token);
         }
         self.watch.is_outdated |= old.as_ref().is_none_or(|it| it.version != known.version);
         self.len = self.len + known.len - old.map_or(0, |it| it.len);
@@ -162,7 +164,16 @@ impl Tokens {
 
     fn forget(&mut self, cx: &mut Cx, token: Option<Digest>) {
         self.len -= self.known.remove(&token).map_or(0, |it| it.len);
+        self.on_changed(cx, token);
+    }
+
+    fn on_changed(&mut self, cx: &mut Cx, token: Option<Digest>) {
+        self.changed.insert(token);
         cx.event(Event::TokenChanged(token));
+    }
+
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<Option<Digest>> {
+        std::mem::take(&mut self.changed)
     }
 
     /// The version of a token's permissions, if the servers have described it.

@@ -28,17 +28,22 @@ pub trait Storage: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Replaces a file with the bytes that `write` produces, on a thread that may take long. Returns its result.
-    /// After an error, the old content may be gone.
+    /// After an error, the old content stays, unless it `must_go`.
     #[doc(hidden)]
     fn save_with(
         &self,
         name: &str,
         write: impl FnOnce(&mut dyn Write) -> io::Result<usize> + Send + 'static,
+        must_go: bool,
     ) -> impl Future<Output = io::Result<usize>> + Send {
         async move {
             let mut bytes = Vec::new();
             let len = write(&mut bytes)?;
-            self.save(vec![(name.to_owned(), Some(bytes.into()))]).await.map(|()| len)
+            let result = self.save(vec![(name.to_owned(), Some(bytes.into()))]).await;
+            if result.is_err() && must_go {
+                self.save(vec![(name.to_owned(), None)]).await?;
+            }
+            result.map(|()| len)
         }
     }
 
@@ -184,11 +189,16 @@ impl Storage for FileStorage {
         &self,
         name: &str,
         write: impl FnOnce(&mut dyn Write) -> io::Result<usize> + Send + 'static,
+        must_go: bool,
     ) -> io::Result<usize> {
         let path = self.dir.join(name);
         blocking(move || {
-            let len = replace_with(&path, write).inspect_err(|_| truncate(&path))?;
-            sync_dir(path.parent().unwrap_or(&path)).map(|()| len)
+            let folder = path.parent().unwrap_or(&path);
+            let result = replace_with(&path, write).and_then(|len| sync_dir(folder).map(|()| len));
+            if result.is_err() && must_go {
+                discard(&path);
+            }
+            result
         })
         .await
     }
@@ -326,10 +336,15 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Empties an outdated file, if that is possible. Unlike a removal, it needs no permission to change the folder.
-#[doc(hidden)]
-pub fn truncate(path: &Path) {
-    _ = File::options().write(true).truncate(true).open(path).and_then(|it| it.sync_all());
+/// Empties and removes a file that must not be read again. Either is enough: the first needs no permission to change the
+/// folder, and the second none to change the file.
+pub fn discard(path: &Path) {
+    let emptied =
+        File::options().write(true).truncate(true).open(path).and_then(|it| it.sync_all());
+    let removed = remove(path).and_then(|()| sync_dir(path.parent().unwrap_or(path)));
+    if let (Err(_), Err(error)) = (emptied, removed) {
+        tracing::warn!(%error, "cannot delete {}: delete it before the next start", path.display());
+    }
 }
 
 /// Makes the names in `dir` durable. A directory that does not exist has none.

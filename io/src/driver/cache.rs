@@ -47,16 +47,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let (storage, agent, messages) =
             (self.storage.clone(), self.handle.clone(), self.messages());
         self.edge.spawn(async move {
+            let must_go = job.has_revocation;
             let write = move |file: &mut dyn io::Write| {
                 job.write(agent.shared().edge.save_answers(&agent.view(), agent.now()), file)
             };
-            let result = storage.save_with(saved_cache::PATH, write).await;
-            // The old file would bring back what has changed since.
-            if result.is_err()
-                && let Err(error) = storage.save(vec![(saved_cache::PATH.to_owned(), None)]).await
-            {
-                warn!(%error, "cannot delete {}: unless it is empty, delete it before the next start", saved_cache::PATH);
-            }
+            let result = storage.save_with(saved_cache::PATH, write, must_go).await;
             let result = result.map_err(|it| it.to_string());
             _ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));
         })

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually, root};
 use tribune_tests::child::clean_command;
 use tribune_tests::datacenter::{Datacenter, Mode};
@@ -58,6 +58,32 @@ fn wait_until_saved(all: &Datacenter, marker: &str) {
     eventually("the cache is saved", || file_has(&all.client, marker));
 }
 
+/// The only token that has looked up the service `private`.
+struct PrivateReader(Value);
+
+impl PrivateReader {
+    /// Creates a token with these fields, and waits until the file has its rows.
+    fn new(all: &Datacenter, mut token: Value) -> Self {
+        register(all, "private");
+        token["Policies"] = json!([{ "Name": "builtin/global-read-only" }]);
+        let this = Self(all.client.put("/v1/acl/token", token.to_string()).json());
+        eventually("the token reads", || this.reads(&all.client));
+        eventually("the cache is saved", || file_has(&all.client, "private"));
+        this
+    }
+
+    fn reads(&self, agent: &Agent) -> bool {
+        let secret = self.0["SecretID"].as_str().unwrap();
+        let path = format!("/v1/health/service/private?stale&token={secret}");
+        Agent::call_at(agent.http, "GET", &path, b"").unwrap().status == 200
+    }
+
+    fn delete(&self, all: &Datacenter) {
+        let path = format!("/v1/acl/token/{}", self.0["AccessorID"].as_str().unwrap());
+        assert_eq!(all.client.call("DELETE", &path, b"").status, 200);
+    }
+}
+
 fn restart(agent: &mut Agent) {
     agent.kill();
     agent.spawn();
@@ -94,24 +120,14 @@ fn known_names_resolve_after_restarts_without_servers() {
 #[ignore = "use .ci/run processes"]
 fn a_revoked_token_does_not_return_with_the_cache() {
     let mut all = with_known_names();
-    register(&all, "private");
-    let reader = r#"{"Policies":[{"Name":"builtin/global-read-only"}]}"#;
-    let token = all.client.put("/v1/acl/token", reader).json();
-    let read = |agent: &Agent| {
-        let secret = token["SecretID"].as_str().unwrap();
-        let path = format!("/v1/health/service/private?stale&token={secret}");
-        Agent::call_at(agent.http, "GET", &path, b"").unwrap()
-    };
-    eventually("the token reads", || read(&all.client).text().contains("10.0.0.1"));
-    eventually("the cache is saved", || file_has(&all.client, "private"));
-    let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
-    assert_eq!(all.client.call("DELETE", &path, b"").status, 200);
+    let reader = PrivateReader::new(&all, json!({}));
+    reader.delete(&all);
     eventually("the file loses its rows", || !file_has(&all.client, "private"));
 
     all.servers.iter_mut().for_each(Agent::kill);
     restart(&mut all.client);
     assert_eq!(resolve(&all.client, "web.service"), (0, 1));
-    assert_ne!(read(&all.client).status, 200);
+    assert!(!reader.reads(&all.client));
 }
 
 #[test]
@@ -130,11 +146,11 @@ fn a_truncated_cache_gives_a_warning_and_a_normal_start() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_cache_that_cannot_be_replaced_is_reported_and_not_restored() {
+fn a_cache_that_cannot_be_replaced_is_reported_and_stays_until_a_token_in_it_is_deleted() {
     let mut all = with_known_names();
-    wait_until_saved(&all, "marker");
-    let obstacle = cache_file(&all.client).with_extension("tmp");
-    eventually("no save is in progress", || fs::create_dir(&obstacle).is_ok());
+    let reader = PrivateReader::new(&all, json!({}));
+    let file = cache_file(&all.client);
+    eventually("no save is in progress", || fs::create_dir(file.with_extension("tmp")).is_ok());
     register(&all, "another");
     eventually("the diagnosis reports it", || {
         resolve(&all.client, "another.service");
@@ -142,8 +158,22 @@ fn a_cache_that_cannot_be_replaced_is_reported_and_not_restored() {
     });
     all.servers.iter_mut().for_each(Agent::kill);
     restart(&mut all.client);
-    assert!(!cache_file(&all.client).exists(), "a full disk would not prevent its use");
-    assert_eq!(resolve(&all.client, "web.service").0, SERVFAIL);
+    assert_eq!(NAMES.map(|it| resolve(&all.client, it)), [(0, 1); 4]);
+    assert!(reader.reads(&all.client));
+
+    // After this restart, only the file has the rows of the token.
+    restart(&mut all.client);
+    all.servers.iter_mut().for_each(Agent::spawn);
+    all.wait_until_ready();
+    all.client.wait_until_ready();
+    register(&all, "newest");
+    eventually("the servers answer", || resolve(&all.client, "newest.service") == (0, 1));
+    assert!(file_has(&all.client, "private"));
+    // A link outlives the deletion, as the file does in a folder that the agent may not change.
+    let link = all.client.dir().join("link");
+    fs::hard_link(&file, &link).unwrap();
+    reader.delete(&all);
+    eventually("the content is gone", || !file.exists() && fs::read(&link).unwrap().is_empty());
 }
 
 #[test]
@@ -173,34 +203,29 @@ fn a_machine_that_was_off_for_long_does_not_answer_from_its_file() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_clock_that_is_behind_does_not_make_a_file_new() {
+fn a_wrong_clock_destroys_no_cache_and_the_right_one_gives_its_true_age() {
     let mut all = with_known_names();
+    let expiring = PrivateReader::new(&all, json!({ "ExpirationTTL": "1h" }));
     wait_until_saved(&all, "marker");
     all.servers.iter_mut().for_each(Agent::kill);
     all.client.kill();
-    all.client.add_argument(r#"-hcl=cache { max_age = "10m" }"#);
+    let saved = fs::read(cache_file(&all.client)).unwrap();
     fake_clock(&mut all.client, "+0");
-    for (offset, answer) in [("-1m", 0), ("-30m", SERVFAIL)] {
+    let clocks = [("-4d", 0), ("+4d", SERVFAIL), ("+2h", 0), ("+0", 0), ("-2d", 0)];
+    for (offset, answer) in clocks {
         set_clock(&all.client, offset);
         restart(&mut all.client);
         assert_eq!(NAMES.map(|it| resolve(&all.client, it).0), [answer; 4], "{offset}");
+        assert_eq!(expiring.reads(&all.client), offset == "+0", "{offset}");
     }
-}
-
-#[test]
-#[ignore = "use .ci/run processes"]
-fn a_cache_that_cannot_be_deleted_is_emptied() {
-    let all = with_known_names();
-    wait_until_saved(&all, "marker");
-    // A link outlives the deletion, as the file does in a folder that the agent may not change.
-    let (file, link) = (cache_file(&all.client), all.client.dir().join("link"));
-    eventually("no save is in progress", || fs::create_dir(file.with_extension("tmp")).is_ok());
-    fs::hard_link(&file, &link).unwrap();
-    register(&all, "another");
-    eventually("the outdated content is gone", || {
-        resolve(&all.client, "another.service");
-        fs::read(&link).unwrap().is_empty()
-    });
+    all.client.expect_log("has a date in the future");
+    set_clock(&all.client, "+4d");
+    for name in NAMES {
+        eventually(name, || resolve(&all.client, name).0 == SERVFAIL);
+    }
+    all.client.signal("TERM");
+    all.client.wait();
+    assert!(fs::read(cache_file(&all.client)).unwrap() == saved);
 }
 
 #[test]

@@ -160,10 +160,12 @@ impl Store<AnswerKey> {
     pub fn save(&mut self, view: &View, now: Instant) -> Vec<SavedAnswer> {
         (self.unsaved, self.reported) = (None, None);
         let mut answers = Vec::with_capacity(self.entries.len());
-        for (key, entry) in
-            self.entries.iter().filter(|it| !it.0.is_outdated(view) && now < it.1.expires)
+        for (key, entry) in self
+            .entries
+            .iter()
+            .filter(|it| !it.0.is_outdated(view) && it.1.age(now) != Duration::MAX)
         {
-            let asked = view.wall(now) - entry.age(now);
+            let asked = entry.restored.map_or_else(|| view.wall(now) - entry.age(now), |it| it.0);
             answers.push(SavedAnswer { key: key.clone(), response: entry.response.clone(), asked });
         }
         answers
@@ -187,8 +189,8 @@ impl Store<AnswerKey> {
             // The answers in other formats stay.
             self.record(&key, now, Verdict::Truncated, &response, usize::MAX);
             if let Some(entry) = self.entries.get_mut(&key) {
-                entry.initial_age = saved_cache::age(asked, view.wall(now));
-                entry.expires = now + age_max.saturating_sub(entry.initial_age);
+                entry.restored = Some((asked, age_max));
+                entry.follow_clock(view, now);
             }
         }
     }

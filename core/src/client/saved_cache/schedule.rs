@@ -9,12 +9,13 @@ use super::CacheChange;
 pub(crate) struct Schedule {
     /// The greatest change that no save has taken yet.
     unsaved: Option<CacheChange>,
-    /// The change that the save in progress has taken.
-    saving: Option<CacheChange>,
+    is_saving: bool,
     /// When the last save has ended, and the length of its file. `None`: there has been none.
     last: Option<(Instant, usize)>,
     /// Whether that save has failed.
     has_failed: bool,
+    /// Whether the file may have rows that a token has lost.
+    has_revocation: bool,
 }
 
 impl Schedule {
@@ -25,7 +26,7 @@ impl Schedule {
     /// When the next save is due. `is_aging`: no server confirms the cache, so its age in the file stays right.
     pub(crate) fn due(&self, is_aging: bool) -> Instant {
         let (ended, len) = match self.last {
-            _ if self.saving.is_some() => return Instant::NEVER,
+            _ if self.is_saving => return Instant::NEVER,
             None if self.unsaved.is_some() => return Instant::START,
             None => return Instant::NEVER,
             Some(last) => last,
@@ -42,20 +43,23 @@ impl Schedule {
         }
     }
 
-    /// A save begins. Returns the greatest change in it.
-    pub(crate) fn begin(&mut self) -> CacheChange {
-        *self.saving.insert(self.unsaved.take().unwrap_or(CacheChange::Rows))
+    /// A save begins. Returns whether the old file must go if it fails.
+    pub(crate) fn begin(&mut self) -> bool {
+        self.has_revocation |= self.unsaved.take() == Some(CacheChange::Revocation);
+        self.is_saving = true;
+        self.has_revocation
     }
 
     /// It has ended, with a file of this length or with a failure.
     pub(crate) fn end(&mut self, now: Instant, len: Option<usize>) {
         self.has_failed = len.is_none();
-        (self.saving, self.last) = (None, Some((now, len.unwrap_or(0))));
+        self.has_revocation &= self.has_failed;
+        (self.is_saving, self.last) = (false, Some((now, len.unwrap_or(0))));
     }
 
     /// Whether the agent has anything to save when it stops.
     pub(crate) const fn is_in_use(&self) -> bool {
-        self.unsaved.is_some() || self.saving.is_some() || self.last.is_some()
+        self.unsaved.is_some() || self.is_saving || self.last.is_some()
     }
 }
 
@@ -86,4 +90,18 @@ fn a_large_cache_is_saved_less_often_unless_a_token_has_lost_rows() {
     assert_eq!(pauses(Some(1_000)), [300, 5, 0, 0]);
     assert_eq!(pauses(Some(40 << 20)), [504, 209, 10, 0]);
     assert_eq!(pauses(None), [30, 30, 30, 0]);
+}
+
+#[test]
+fn a_revocation_counts_until_a_save_has_succeeded() {
+    use CacheChange::{Names, Revocation};
+    let mut schedule = Schedule::default();
+    let saves = [(Names, None), (Revocation, None), (Names, Some(1)), (Names, None)];
+    let has_revocation = saves.map(|(change, len)| {
+        schedule.on_change(Some(change));
+        let has_revocation = schedule.begin();
+        schedule.end(Instant::START, len);
+        has_revocation
+    });
+    assert_eq!(has_revocation, [false, true, true, false]);
 }

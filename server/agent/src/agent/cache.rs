@@ -1,6 +1,5 @@
 //! Reads the [saved cache](saved_cache) of a client agent.
 
-use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -24,18 +23,16 @@ impl SavedCache {
         let path = config.data_dir.as_ref().filter(|_| !config.dev)?.join(saved_cache::PATH);
         let scope = config.catalog.saved_cache;
         if config.server || scope == CacheScope::Off || config.limits.views_max_size == Some(0) {
-            if let Err(error) = storage::remove(&path) {
-                warn!(%error, "cannot delete {}", path.display());
-                storage::truncate(&path);
-            }
+            storage::discard(&path);
             return None;
         }
-        let file = match open_replaceable(&path) {
+        // A file that cannot be emptied may have missed a revocation.
+        let file = match fs::File::options().read(true).write(true).open(&path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                warn!(%error, "cannot read and replace {}, so the cache begins empty", path.display());
-                storage::truncate(&path);
+                warn!(%error, "cannot read and write {}, so the cache begins empty", path.display());
+                storage::discard(&path);
                 None
             }
         };
@@ -46,12 +43,4 @@ impl SavedCache {
         let file = self.file.as_mut().map(|it| it as _);
         CacheSource { scope: self.scope, age_max: self.age_max, file }
     }
-}
-
-/// A file that cannot be replaced may have missed a revocation. Only a rename shows whether it can.
-fn open_replaceable(path: &Path) -> io::Result<fs::File> {
-    let other = path.with_extension("tmp");
-    fs::rename(path, &other)?;
-    fs::rename(&other, path)?;
-    fs::File::open(path)
 }

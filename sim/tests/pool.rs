@@ -114,8 +114,14 @@ mod planted {
                 seeds.find(planted.id(), 0..150, |seed| bug::violation_with(planted, seed, run));
             }
         }
-        let of_servers =
-            [(Bug::G14, "GO-9"), (Bug::G15, "GO-10"), (Bug::G16, "GO-11"), (Bug::G17, "GO-11")];
+        let of_servers = [
+            (Bug::G14, "GO-9"),
+            (Bug::G15, "GO-10"),
+            (Bug::G16, "GO-11"),
+            (Bug::G17, "GO-11"),
+            (Bug::G18, "GO-13"),
+            (Bug::G19, "GO-10"),
+        ];
         for (planted, id) in of_servers {
             seeds.find(planted.id(), 0..150, |seed| {
                 bug::violation_with(planted, seed, fleet::run).filter(|it| it.id == id)

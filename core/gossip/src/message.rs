@@ -209,7 +209,7 @@ pub struct SuspectMessage {
     /// The name of the suspected or dead member.
     #[cbor(n(1), decode_with = "codec::name")]
     pub name: Text,
-    /// The name of the sender.
+    /// The name of the sender. If it equals `name`, a suspicion is hearsay, and a dead member has left.
     #[n(2)]
     pub from: Text,
 }

@@ -149,7 +149,11 @@ impl Pool {
         if self.is_out_of_sight(slot) {
             others.clear();
         }
-        if !self.members.is_server(slot) && !bug!(G16) {
+        let is_same = self.members.at(slot).is_some_and(|it| *it.member.name == *target);
+        let asks_server = is_same && !self.members.is_server(slot) && !bug!(G16);
+        if asks_server && self.members.is_server(self.me) {
+            self.ping_through_others(slot, seq, 0);
+        } else if asks_server {
             let server = self.pick_server().filter(|it| !others.contains(it));
             others.extend(server);
         }
@@ -160,7 +164,7 @@ impl Pool {
         if let Some(probe) = &mut self.probe {
             probe.nacks_wanted = if nack { others.len() as u32 } else { 0 };
         }
-        if self.members.at(slot).is_some_and(|it| *it.member.name == *target) {
+        if is_same {
             self.ping_over_stream(slot, seq);
         }
     }
@@ -174,10 +178,23 @@ impl Pool {
         let same = self.members.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
         if same {
             self.set_silent(probe.slot, true);
-            let incarnation = self.members.get(probe.slot).member.incarnation;
-            let me = self.name.clone();
-            self.on_suspect(&probe.name, incarnation, &me, None);
-            self.report_suspicion(probe.slot);
+            self.witness_silence(probe.slot);
+        }
+    }
+
+    /// Suspects a member whose probe has failed.
+    fn witness_silence(&mut self, slot: Slot) {
+        let member = &self.members.get(slot).member;
+        let (name, incarnation, me) = (member.name.clone(), member.incarnation, self.name.clone());
+        if bug!(G19) && self.is_blocked() {
+            return self.on_suspect(&name, incarnation, &name, None);
+        }
+        self.on_suspect(&name, incarnation, &me, None);
+        // A server that suspects several members may have lost a link, which the other servers often share.
+        if (!self.members.is_server(self.me) || self.suspicions.len() == 1)
+            && let Some(message) = self.suspect_message(slot)
+        {
+            self.tell_servers(slot, &message);
         }
     }
 

@@ -222,7 +222,6 @@ impl Pool {
         if own {
             self.on_own_word(alive);
         }
-        let me = self.name.clone();
         let mut new = false;
         match (state, known) {
             (State::Alive, _) => {
@@ -233,18 +232,18 @@ impl Pool {
             }
             (State::Suspect, None) => {
                 new = self.on_alive(alive, None);
-                self.on_suspect(name, incarnation, &me, None);
+                self.on_suspect(name, incarnation, name, None);
             }
             (State::Dead | State::Left, None) => new = self.add_dead(entry),
             (State::Dead, Some(known)) if !known.state.is_live() => {
                 self.merge_dead(name, StateVersion { incarnation, state: *state });
             }
-            // The member may be alive. It becomes a suspect first, so that it can refute.
+            // The member may be alive. It becomes a suspect first, so that it can refute. An entry is hearsay.
             (State::Suspect | State::Dead, Some(known)) => {
                 if known.incarnation < incarnation {
                     self.on_alive(alive, None);
                 }
-                self.on_suspect(name, incarnation, &me, None);
+                self.on_suspect(name, incarnation, name, None);
             }
             (State::Left, Some(_)) => self.on_dead(name, incarnation, name, None),
         }

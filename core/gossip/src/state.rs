@@ -165,7 +165,7 @@ impl Pool {
             || own.incarnation == received.incarnation && *received != alive(own)
     }
 
-    /// Processes a `Suspect` message of the member `from`, which may be this one.
+    /// Processes a `Suspect` message of the member `from`, which may be this one. If that is `name`, it is hearsay.
     pub(crate) fn on_suspect(
         &mut self,
         name: &str,
@@ -180,8 +180,12 @@ impl Pool {
         let Some(slot) = self.members.find(name) else { return };
         let (new, known) =
             (StateVersion::new(incarnation, State::Suspect), self.members.get(slot).version());
+        let witness = (from != name).then_some(from);
         if new == known {
-            return self.confirm(slot, from, received);
+            if let Some(witness) = witness {
+                self.confirm(slot, witness, received);
+            }
+            return;
         }
         if new < known && !(bug!(G03) && known.state == State::Alive) {
             return;
@@ -203,7 +207,7 @@ impl Pool {
             self.report(Change::Join, slot);
         }
         self.counters.suspected += 1;
-        self.suspect(slot, from);
+        self.suspect(slot, witness);
         self.spread_suspect_or_dead(Message::Suspect, name, incarnation, from, received);
     }
 
@@ -223,7 +227,7 @@ impl Pool {
     }
 
     /// Starts the timeout of a suspected member.
-    fn suspect(&mut self, slot: Slot, from: &str) {
+    fn suspect(&mut self, slot: Slot, witness: Option<&str>) {
         self.clear_suspicion(slot);
         let live = self.members.live();
         let min = self.config.suspicion_min(live);
@@ -231,7 +235,8 @@ impl Pool {
         // A small pool does not have enough members to confirm.
         let wanted = if self.config.lifeguard && wanted + 2 <= live { wanted } else { 0 };
         let max = min * self.config.suspicion_max_mult.max(1);
-        let suspicion = Suspicion::new(self.now, fnv1a(from.as_bytes()), wanted, min, max);
+        let witness = witness.map(|it| fnv1a(it.as_bytes()));
+        let suspicion = Suspicion::new(self.now, witness, wanted, min, max);
         self.suspicion_deadlines.insert((suspicion.deadline(), slot));
         self.suspicions.insert(slot, suspicion);
         self.begin_verification(slot);
@@ -251,18 +256,25 @@ impl Pool {
         }
     }
 
-    /// The message that this member suspects another one, if it does.
+    /// The message that this member suspects another one, if it does. Any other receiver than that one counts this
+    /// member as a witness.
     pub(crate) fn suspect_message(&self, slot: Slot) -> Option<Message> {
+        self.suspect_message_from(slot, &self.name)
+    }
+
+    fn suspect_message_from(&self, slot: Slot, from: &str) -> Option<Message> {
         let Record { member, state, .. } = self.members.get(slot);
-        let (name, from) = (Text::from(&*member.name), Text::from(&*self.name));
+        let (name, from) = (Text::from(&*member.name), Text::from(from));
         let message = SuspectMessage { incarnation: member.incarnation, name, from };
         (*state == State::Suspect).then_some(Message::Suspect(message))
     }
 
-    /// Tells the servers that this member suspects a client, if it does.
-    pub(crate) fn report_suspicion(&mut self, slot: Slot) {
-        if let Some(message) = self.suspect_message(slot) {
-            self.tell_servers(slot, &message);
+    /// Tells the servers that a member is suspected, as hearsay. One that reaches it makes it refute.
+    pub(crate) fn remind_servers(&mut self, slot: Slot) {
+        let name = &self.members.get(slot).member.name;
+        let Some(message) = self.suspect_message_from(slot, name) else { return };
+        for to in self.other_servers(|it| it != State::Left) {
+            self.send_alone(to, std::slice::from_ref(&message));
         }
     }
 
@@ -285,18 +297,20 @@ impl Pool {
             if self.is_out_of_sight(slot) {
                 let again = self.now + self.config.suspicion_min(self.members.live());
                 self.set_suspicion_deadline(slot, again);
-                self.report_suspicion(slot);
+                self.remind_servers(slot);
                 continue;
             }
             let Member { name, incarnation, .. } = &self.members.get(slot).member;
             let (name, incarnation, me) = (name.clone(), *incarnation, self.name.clone());
             self.counters.declared_failed += 1;
             // If the suspicion is its own, this member may have been isolated until now, and the suspected one has had
-            // no time to refute. So only members that have heard of a suspicion spread the failure.
-            let is_own = self.suspicions[&slot].began_with(fnv1a(me.as_bytes()));
-            let message = if is_own { Message::Suspect } else { Message::Dead };
+            // no time to refute. So only members that have heard of another one's probe spread the failure.
+            let (suspicion, own) = (&self.suspicions[&slot], fnv1a(me.as_bytes()));
+            let is_heard = suspicion.began_with_other_than(own);
+            let message = if is_heard { Message::Dead } else { Message::Suspect };
+            let from = if is_heard || suspicion.has_witness(own) { &me } else { &name };
             self.mark_dead(slot, StateVersion::new(incarnation, State::Dead));
-            self.spread_suspect_or_dead(message, &name, incarnation, &me, None);
+            self.spread_suspect_or_dead(message, &name, incarnation, from, None);
         }
     }
 

@@ -1,5 +1,7 @@
 //! How long a suspected member has to refute: long if one member suspects it, and shorter with each
 //! member that suspects it independently (Lifeguard, section 3.B).
+//!
+//! A *witness* is a member whose own probe has failed. Hearsay has none: it begins a suspicion, and confirms none.
 
 use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
@@ -12,32 +14,34 @@ pub(crate) struct Suspicion {
     max: Duration,
     /// How many confirmations shorten the timeout to `min`.
     wanted: usize,
-    /// The members that suspect it, as hashes of their names.
-    suspected_by: Vec<u64>,
+    /// The witnesses, as hashes of their names.
+    witnesses: Vec<u64>,
+    /// The witness with which it has begun.
+    first: Option<u64>,
     deadline: Instant,
 }
 
 impl Suspicion {
-    /// `from` is the hash of the name of the first member that suspects. The timeout is `max`, and shrinks to
+    /// `first` is the hash of the name of the witness, if there is one. The timeout is `max`, and shrinks to
     /// `min` with `wanted` confirmations.
     pub(crate) fn new(
         now: Instant,
-        from: u64,
+        first: Option<u64>,
         wanted: usize,
         min: Duration,
         max: Duration,
     ) -> Self {
         let deadline = now + if wanted == 0 { min } else { max };
-        Self { start: now, min, max, wanted, suspected_by: vec![from], deadline }
+        Self { start: now, min, max, wanted, witnesses: Vec::from_iter(first), first, deadline }
     }
 
-    /// Counts the suspicion of another member. Returns whether it is new, so that it has to be spread.
+    /// Counts a witness. Returns whether it is new, so that it has to be spread.
     pub(crate) fn confirm(&mut self, from: u64) -> bool {
-        let known = self.suspected_by.contains(&from) && !bug!(G07);
+        let known = self.witnesses.contains(&from) && !bug!(G07);
         if known || self.wanted <= self.confirmations() {
             return false;
         }
-        self.suspected_by.push(from);
+        self.witnesses.push(from);
         let share = (self.confirmations() as f64 + 1.0).ln() / (self.wanted as f64 + 1.0).ln();
         let timeout = self.max.saturating_sub((self.max - self.min).mul_f64(share)).max(self.min);
         // A confirmation never extends the deadline, which `delay` may have moved.
@@ -60,13 +64,17 @@ impl Suspicion {
         self.deadline
     }
 
-    /// Whether this member was the first to suspect it.
-    pub(crate) fn began_with(&self, member: u64) -> bool {
-        self.suspected_by[0] == member
+    /// Whether it has begun with the probe of another member than this one.
+    pub(crate) fn began_with_other_than(&self, member: u64) -> bool {
+        self.first.is_some_and(|it| it != member)
+    }
+
+    pub(crate) fn has_witness(&self, member: u64) -> bool {
+        self.witnesses.contains(&member)
     }
 
     fn confirmations(&self) -> usize {
-        self.suspected_by.len() - 1
+        self.witnesses.len().saturating_sub(1)
     }
 }
 
@@ -77,7 +85,7 @@ mod tests {
     /// The deadlines in seconds, at first and after the suspicion of each of `members`.
     fn deadlines(wanted: usize, members: &[u64]) -> Vec<f64> {
         let (min, max) = (Duration::from_secs(2), Duration::from_secs(30));
-        let mut suspicion = Suspicion::new(Instant::START, 0, wanted, min, max);
+        let mut suspicion = Suspicion::new(Instant::START, Some(0), wanted, min, max);
         let mut deadlines = vec![suspicion.deadline().since_start().as_secs_f64()];
         for member in members {
             suspicion.confirm(*member);
@@ -96,6 +104,16 @@ mod tests {
     #[test]
     fn a_member_that_suspects_twice_counts_once() {
         assert_eq!(deadlines(3, &[0, 1, 1, 0]), [30.0, 30.0, 16.0, 16.0, 16.0]);
+    }
+
+    #[test]
+    fn the_first_witness_after_hearsay_confirms_nothing() {
+        let (min, max) = (Duration::from_secs(2), Duration::from_secs(30));
+        let mut suspicion = Suspicion::new(Instant::START, None, 1, min, max);
+        assert!(suspicion.confirm(1));
+        assert_eq!(suspicion.deadline(), Instant::START + max);
+        assert!(suspicion.confirm(2));
+        assert_eq!(suspicion.deadline(), Instant::START + min);
     }
 
     #[test]

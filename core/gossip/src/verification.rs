@@ -3,8 +3,8 @@
 //! A failed probe shows only that one member and three random ones have not reached the target. In a network that
 //! separates clients, that happens to healthy ones all the time. So:
 //!
-//! 1. A member whose probe of a client fails tells the servers directly. A client tells them when it
-//!    joins, refutes or leaves.
+//! 1. A member whose probe of a client fails tells the servers directly, except for a server that suspects others too.
+//!    A client tells them when it joins, refutes or leaves.
 //! 2. While a server suspects a client, it pings it in rounds: directly, through the other servers, through random
 //!    clients, and over a stream. [`ROUNDS`] of them take as long as the shortest suspicion.
 //! 3. The server declares the client dead only after that many rounds without an answer. A `Dead` message of another
@@ -21,6 +21,9 @@
 //! **A dead client fails as soon as without servers.** By 1, their rounds begin with the first suspicion. So they have
 //! ended when the first member could declare the death. This does not depend on the queues of gossip, which a failure
 //! of thousands of members fills for minutes.
+//!
+//! **No client fails sooner than without servers.** The rounds add no witness to a suspicion. Servers that have lost
+//! their link to many clients learn of each other's failed probes only by gossip, as all members would.
 //!
 //! **A client that only a cut-off server reaches is unreachable for the others.** That server can spread the client's
 //! refutations, but by 4 these do not count as answers.
@@ -184,6 +187,7 @@ impl Pool {
         // Until it refutes the suspicion, it has to go on answering.
         if self.verifications.remove(slot).is_some() && state == State::Suspect {
             self.schedule_first_round(slot, self.now + self.round_interval());
+            self.remind_servers(slot);
         }
         if self.verifications.unreachable.remove(&slot) && state.is_live() {
             self.report(Change::Update, slot);
@@ -233,17 +237,18 @@ impl Pool {
     }
 
     /// Asks all other servers, and so many clients.
-    fn ping_through_others(&mut self, slot: Slot, seq: u64, clients: usize) {
+    pub(crate) fn ping_through_others(&mut self, slot: Slot, seq: u64, clients: usize) {
         let member = &self.members.get(slot).member;
         let (target, addr) = (Text::from(&*member.name), member.addr);
         let request = [Message::PingReq { seq, target, addr, nack: false }];
-        // A server that reaches the client can make it refute.
-        let with_suspicion: Vec<_> =
-            self.suspect_message(slot).into_iter().chain(request.clone()).collect();
+        let suspicion = if bug!(G18) { self.suspect_message(slot) } else { None };
         let mut servers = self.other_servers(State::is_live);
         servers.retain(|it| *it != addr);
         for to in &servers {
-            self.send_alone(*to, &with_suspicion);
+            self.send_alone(*to, &request);
+            if let Some(suspicion) = suspicion.clone() {
+                self.send_alone(*to, &[suspicion]);
+            }
         }
         let clients = self.pick(clients, |it, record| {
             it != slot && record.state == State::Alive && !servers.contains(&record.member.addr)

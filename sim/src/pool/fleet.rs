@@ -1,10 +1,10 @@
-//! GO-9 to GO-12: pools of servers and clients, in networks that separate the clients.
+//! GO-9 to GO-13: pools of servers and clients, in networks that separate the clients.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use tribune_base::time::Duration;
-use tribune_gossip::{Change, Config, Identity, MemberTable, Status};
+use tribune_gossip::{Change, Config, Identity, MemberTable, Pool, Status};
 
 use super::network::{Network, identity};
 use super::oracle::Violation;
@@ -106,12 +106,13 @@ pub fn run(seed: u64) -> Option<Violation> {
     for _ in 0..3 {
         let clients = run.fleet.clients.clone();
         let client = clients.start + run.below(clients.len());
-        match run.below(6) {
+        match run.below(7) {
             0 => run.lose_server(),
             1 => run.lose_client(client, false),
             2 => run.lose_client(client, true),
             3 => run.keep_one_link(client),
             4 => run.cut_off_with_server(client),
+            5 => run.cut_off_servers(),
             _ => run.lose_all_servers(client),
         }
         run.recover();
@@ -185,6 +186,38 @@ impl Run {
             self.violate("GO-10", format!("client {client} counts as alive again after {time:?}"));
         }
         self.check_failures(&[client]);
+    }
+
+    /// For a short time, the servers reach each other, but no client.
+    fn cut_off_servers(&mut self) {
+        let (servers, clients) = (self.fleet.servers.clone(), self.fleet.clients.clone());
+        servers.for_each(|it| self.cut(it, clients.clone()));
+        self.fleet.network.run(Duration::from_millis(10));
+        let (start, length) = (self.fleet.network.now(), 5 + self.below(16) as u64);
+        // A suspicion from before the cut has other witnesses.
+        let unsuspected: Vec<_> =
+            clients.filter(|it| self.count_servers(*it, Pool::is_suspect) == 0).collect();
+        while self.fleet.network.now() < start + Duration::from_secs(length) {
+            self.fleet.network.run(STEP);
+            let time = self.fleet.network.now().since(start);
+            for (by, of) in self.fleet.take_failures() {
+                let witnesses = self.count_servers(of, Pool::is_silent);
+                if self.fleet.servers.contains(&by)
+                    && unsuspected.contains(&of)
+                    && SUSPICION_MIN.get(witnesses).is_some_and(|it| time < *it)
+                {
+                    let text = format!("after {time:?} and the probes of {witnesses} servers");
+                    self.violate("GO-13", format!("server {by} has failed client {of} {text}"));
+                }
+            }
+        }
+    }
+
+    /// The number of servers that have this opinion of a member.
+    fn count_servers(&self, of: usize, holds: impl Fn(&Pool, &str) -> bool) -> usize {
+        let Fleet { network, servers, .. } = &self.fleet;
+        let name = &network.hosts[of].identity.name;
+        network.up().filter(|it| servers.contains(&it.0) && holds(it.1, name)).count()
     }
 
     fn lose_all_servers(&mut self, client: usize) {
@@ -266,6 +299,10 @@ const STEP: Duration = Duration::from_millis(250);
 
 /// The shortest suspicion takes up to 6.6 seconds here. In one of a million cases, no member probes a client for 14.
 const DETECTION_MAX: Duration = Duration::from_secs(25);
+
+/// The shortest suspicion in any pool, by the number of members whose probes have failed (Lifeguard, section 3.B).
+const SUSPICION_MIN: [Duration; 4] =
+    [Duration::MAX, Duration::from_secs(24), Duration::from_secs(11), Duration::from_secs(4)];
 
 /// A few push/pulls of a blocked client.
 const SPREAD_MAX: Duration = Duration::from_secs(30);

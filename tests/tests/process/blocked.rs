@@ -1,4 +1,4 @@
-//! Tests of secure client agents that reach only the servers.
+//! Tests of secure client agents that reach only the servers, or for a moment only each other.
 //!
 //! `TRIBUNE_CLIENTS` and `TRIBUNE_SECONDS` set the size and the length of the first test.
 
@@ -25,6 +25,11 @@ impl Fleet {
         for one in 3..3 + clients {
             (3..one).for_each(|other| network.partition(one, other));
         }
+        Self::start_in(network)
+    }
+
+    fn start_in(network: Network) -> Self {
+        let clients = network.places.len() - 3;
         let all = Datacenter::start_at(Mode::Secure, &network.places, |_| {});
         let add = |n: usize| all.add_client_at(network.places[2 + n].clone(), &format!("c{n}"));
         let fleet = Self { others: (2..=clients).map(add).collect(), all, network };
@@ -124,4 +129,30 @@ fn one_server_keeps_a_client_agent_only_while_it_reaches_the_others() {
     assert_eq!(rows(leader, "/v1/health/node/c2")[0]["Status"], "critical");
     fleet.network.heal();
     eventually("it returns", || passing(leader) == 4);
+}
+
+/// A server probes each member once in 14 s, and slows down in a cut. A session ends only if all three have probed its
+/// agent in time: about one in fifty. If hearsay confirmed a suspicion, it would be one in four.
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_short_cut_from_the_servers_ends_few_sessions_and_a_death_ends_one_soon() {
+    let mut fleet = Fleet::start_in(Network::create(3 + 11));
+    let sessions = |fleet: &Fleet| rows(&fleet.all.servers[0], "/v1/session/list").len();
+    for _ in 0..3 {
+        for server in 0..3 {
+            (3..3 + 11).for_each(|client| fleet.network.partition(server, client));
+        }
+        thread::sleep(Duration::from_secs(9));
+        fleet.network.heal();
+        // The servers probe at their usual rate again.
+        thread::sleep(Duration::from_secs(12));
+    }
+    assert!(11 - 3 <= sessions(&fleet), "only {} sessions are left", sessions(&fleet));
+
+    let session = fleet.others[0].put("/v1/session/create", "{}").json()["ID"].clone();
+    let (path, killed) =
+        (format!("/v1/session/info/{}", session.as_str().unwrap()), Instant::now());
+    fleet.others[0].kill();
+    eventually("its session ends", || rows(&fleet.all.servers[0], &path).is_empty());
+    assert!(killed.elapsed() < Duration::from_secs(24), "no probe has confirmed the suspicion");
 }

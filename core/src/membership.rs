@@ -8,6 +8,7 @@ mod keyring;
 mod pool;
 pub mod recovery;
 pub(crate) mod server_tags;
+pub(crate) mod split_tags;
 pub(crate) mod user_event;
 
 use std::collections::BTreeMap;

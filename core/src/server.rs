@@ -7,6 +7,7 @@
 //! ```
 
 mod anti_entropy;
+mod availability;
 pub mod bootstrap;
 pub mod comparison;
 pub(crate) mod consensus;
@@ -28,6 +29,7 @@ mod raft_outputs;
 mod read;
 mod recent_writes;
 mod replica;
+mod split;
 mod token_watches;
 mod write;
 
@@ -69,6 +71,7 @@ use moves::Moves;
 use publisher::Publisher;
 use read::Reads;
 use replica::Replica;
+use split::Split;
 use token_watches::TokenWatches;
 use write::Writes;
 
@@ -94,6 +97,7 @@ pub(crate) struct Server {
     greatest_last: LogId,
     halt: Halt,
     generations: Generations,
+    split: Split,
     comparisons: Comparisons,
     /// Whether [`Self::review_servers`] is due.
     is_review_due: bool,
@@ -116,6 +120,8 @@ impl Server {
     ) -> Self {
         let applied = log.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
         let mut consensus = Consensus::new(cx, log, recover, seed);
+        // It can change the cluster id, so it comes first.
+        let split = Split::new(cx, files, &mut consensus);
         Self {
             moves: Moves::default(),
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
@@ -123,6 +129,7 @@ impl Server {
             greatest_last: consensus.raft().last(),
             halt: Halt::new(cx, files, &mut consensus, local),
             generations: Generations::new(cx, files),
+            split,
             comparisons: Comparisons::new(cx, files),
             consensus,
             replica: Replica::new(store, applied),
@@ -248,7 +255,7 @@ impl Server {
             if !is_leaving {
                 self.contact.check(cx, membership, &self.consensus);
             }
-            self.check_integrity(cx, local);
+            self.check_integrity(cx, membership, local);
             self.is_review_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);

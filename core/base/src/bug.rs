@@ -363,6 +363,8 @@ catalogue! {
     G15 "a server takes a refutation that others pass on for an answer" Planted;
     G16 "a probe of a client asks no server" Planted;
     G17 "a blocked client declares clients dead that it has never reached" Planted;
+    G18 "a server that verifies a suspicion passes it on as its own" Planted;
+    G19 "the failed probes of a blocked client count as hearsay" Planted;
 
     I01 "a leader that is cut off from gossip marks nodes as failed" Planted;
     I02 "a copy of an agent takes its id without a question to the original" Planted;
@@ -390,6 +392,11 @@ catalogue! {
     I24 "a recovery begins without asking the other servers" Planted;
     I25 "a new server gets its vote, and is ready, beside its dead predecessor" Planted;
     I26 "a copy of a state counts as a second witness" Planted;
+    I27 "the earlier side of a recovery accepts writes while it waits for an operator" Planted;
+    I28 "a majority that has run all along yields to a needless recovery" Planted;
+    I29 "a needless recovery accepts writes beside the majority" Planted;
+    I30 "a restart forgets which side of a recovery accepts writes" Planted;
+    I31 "a side of a recovery that refuses writes renews sessions" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

@@ -23,6 +23,7 @@
 //! A restart loses the configuration in memory. So pass it at every start while
 //! [`Node::is_recovering`], and not after that.
 
+use tribune_base::id::ClusterId;
 use tribune_base::time::Instant;
 
 use crate::configuration::Configuration;
@@ -60,6 +61,16 @@ impl Node {
         }
         self.check_invariants();
         Ok(())
+    }
+
+    /// Gives a recovery that repeats the last one a cluster id of its own. Call this right after [`Node::recover`], at
+    /// each of its servers.
+    pub fn make_recovery_new(&mut self) {
+        let mut configuration = self.configuration().clone();
+        let id = ClusterId::of(configuration.cluster(), configuration.members());
+        configuration.clusters.push(id);
+        self.log.force(configuration);
+        self.check_invariants();
     }
 
     /// Undoes [`Node::recover`]. The node must have had no message and no timeout since.

@@ -91,6 +91,24 @@ pub(crate) fn contested_recovery(recovered: &str, other: &str) -> Finding {
     Severity::Critical.finding("split_cluster", "", problem, ABANDON_ADVICE)
 }
 
+/// That the side of the server `node` refuses writes. `split`: the finding about a server of another side that is alive.
+pub(crate) fn read_only_side(node: &str, split: Option<Finding>) -> Finding {
+    let refusal = format!(
+        "The side of {node} refuses writes and renewals of sessions, and its locks do not hold."
+    );
+    if let Some(split) = split {
+        return Finding { problem: format!("{} {refusal}", split.problem), ..split };
+    }
+    let problem = format!(
+        "There are two clusters with different data: {node} has met another side of a recovery with raft/peers.json, \
+         which does not answer now. {refusal}"
+    );
+    let advice = "If the other side can be started, do that, and run `tribune operator raft abandon FILE` at a server of \
+                  the side to give up. If it is gone for good, stop all servers of this side, and recover them with \
+                  raft/peers.json.";
+    Severity::Critical.finding("split_cluster", "", problem, advice)
+}
+
 const ABANDON_ADVICE: &str = "Delete nothing: either may have the last copy of acknowledged writes. Choose the one to \
     give up, and run `tribune operator raft abandon FILE` at one of its servers. That saves its data, halts its servers, \
     and sends its client agents to the other one. If its servers are down, use `tribune join` at those client agents.";

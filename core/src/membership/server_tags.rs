@@ -7,6 +7,8 @@ use tribune_base::id::{ClusterId, Index};
 use tribune_gossip::Member;
 use tribune_state::Format;
 
+use super::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
+
 /// What a server announces in its member tags.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct ServerTags {
@@ -36,6 +38,10 @@ pub(crate) struct ServerTags {
     pub(crate) survived_at: Option<Index>,
     /// The last recovery that has begun beside its working cluster.
     pub(crate) contested: Option<ClusterId>,
+    /// The recovery that has begun `cluster`. Earlier releases do not announce it.
+    pub(crate) recovery: Option<Recovery>,
+    /// What it does about the other sides of a recovery. Earlier releases have none, and refuse no writes.
+    pub(crate) stances: Stances,
     /// `None`: it has not halted.
     pub(crate) halt: Option<Halt>,
     /// Whether writes at this follower have recently waited for it in vain.
@@ -69,6 +75,8 @@ impl ServerTags {
             recovered_as: tag(RECOVERED_AS_TAG).and_then(|it| it.parse().ok()),
             survived_at: tag(SURVIVED_TAG).and_then(|it| it.parse().ok()).map(Index),
             contested: tag(CONTESTED_TAG).and_then(|it| it.parse().ok()),
+            recovery: tag(RECOVERY_TAG).and_then(|it| it.parse().ok()),
+            stances: tag(STANCES_TAG).and_then(|it| it.parse().ok()).unwrap_or_default(),
             halt: tag(HALTED_TAG)
                 .map(|it| if it == ABANDONED { Halt::Abandoned } else { Halt::Other }),
             lagging: tag(LAGGING_TAG).is_some(),

@@ -8,8 +8,9 @@ use tribune_base::id::{ClusterId, Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant, LeaderTime};
 use tribune_raft as raft;
 use tribune_raft::{Configuration, ProposeError, SnapshotMeta};
-use tribune_state::Permit;
 use tribune_state::entry::Envelope;
+use tribune_state::receipt::Mark;
+use tribune_state::{Permit, Refusal};
 
 use crate::cx::Cx;
 use crate::event::Event;
@@ -28,6 +29,8 @@ pub(crate) struct Consensus {
     recovering: bool,
     /// Since when the disk has no space for the log.
     disk_full: Option<Instant>,
+    /// While this server has this cluster id, it refuses writes: see [`split`](super::split).
+    read_only: Option<ClusterId>,
     /// Whether this server refuses proposals, because it is about to transfer its leadership.
     is_resigning: bool,
     /// Whether another server has asked for pre-votes since the last message of the leader.
@@ -90,6 +93,7 @@ impl Consensus {
             admitted: None,
             recovering,
             disk_full: None,
+            read_only: None,
             is_resigning: false,
             is_leader_doubted: false,
             snapshots: (snapshot, snapshot),
@@ -99,6 +103,14 @@ impl Consensus {
         this.update_directory(cx);
         cx.origin = this.raft.configuration().clusters.first().copied();
         this
+    }
+
+    /// Lets a recovery that begins with this start leave the generation `cluster`, also if it has the same servers.
+    pub(super) fn recover_from(&mut self, cx: &mut Cx, cluster: ClusterId) {
+        if self.recovering && self.raft.configuration().cluster() == Some(cluster) {
+            self.raft.make_recovery_new();
+            self.update_directory(cx);
+        }
     }
 
     /// The Raft node, for reading.
@@ -205,6 +217,28 @@ impl Consensus {
         self.raft.leader().is_some() && self.freshness().age(now).is_some_and(|it| it <= age_max)
     }
 
+    /// How long the election of a new leader takes at most, unless it is unlucky.
+    pub(crate) fn election_max(&self) -> Duration {
+        self.raft.config().election_timeout * 4
+    }
+
+    pub(crate) const fn set_read_only(&mut self, cluster: Option<ClusterId>) {
+        self.read_only = cluster;
+    }
+
+    /// Whether this server refuses writes, because another side of a recovery may accept some.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.read_only.is_some() && self.read_only == self.cluster()
+    }
+
+    /// Refuses a write with this mark, if this server is read-only. An inquiry changes no data.
+    pub(crate) fn check_writable(&self, mark: Option<Mark>) -> Result<(), Refusal> {
+        if self.is_read_only() && !mark.is_some_and(|it| it.is_inquiry) {
+            return Err(Refusal::new(READ_ONLY));
+        }
+        Ok(())
+    }
+
     /// Appends an entry to the log, with the current time. Also returns its length.
     pub(crate) fn propose(
         &mut self,
@@ -212,7 +246,8 @@ impl Consensus {
         permit: &mut Permit<'_>,
         envelope: Envelope,
     ) -> Result<(LogId, usize), ProposeError> {
-        if self.is_resigning {
+        // The duties of a leader try again later.
+        if self.is_resigning || self.check_writable(envelope.mark).is_err() {
             return Err(ProposeError::Transferring);
         }
         let entry = permit.entry_mut();
@@ -368,6 +403,12 @@ impl Consensus {
         (Some(*last) == self.cluster()).then_some(former.len())
     }
 
+    /// The cluster id of the recovery that this server has a `peers.json` for, until its log has that id.
+    pub(crate) fn unlogged_recovery(&self) -> Option<ClusterId> {
+        let logged = self.raft.logged_configuration().cluster();
+        self.raft.configuration().cluster().filter(|it| Some(*it) != logged)
+    }
+
     /// A leader has admitted this server to a cluster.
     pub(crate) const fn on_admitted(&mut self, cluster: ClusterId) {
         self.admitted = Some(cluster);
@@ -386,6 +427,10 @@ impl Consensus {
         configuration.is_member(id) && tags.cluster.is_some_and(|it| former.contains(&it))
     }
 }
+
+const READ_ONLY: &str = "a recovery with raft/peers.json has split the cluster, and this side refuses writes and \
+    renewals of sessions, because the other side may accept them. Give up one side with `tribune operator raft abandon \
+    FILE`; `tribune operator diagnose` has the details";
 
 /// The minimum pause before a retry at a known leader. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);

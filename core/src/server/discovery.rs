@@ -19,6 +19,7 @@ use crate::event::Event;
 use crate::membership::server_tags::{
     CONTESTED_TAG, HALTED_TAG, LAGGING_TAG, RECOVERED_AS_TAG, RECOVERIES_TAG, SURVIVED_TAG,
 };
+use crate::membership::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
 use crate::membership::{Membership, ServerTags};
 use crate::rpc::directory::KnownServer;
 
@@ -44,6 +45,8 @@ pub(super) struct Condition {
     pub(super) halt: Option<&'static str>,
     pub(super) survived_at: Option<Index>,
     pub(super) contested: Option<ClusterId>,
+    pub(super) recovery: Option<Recovery>,
+    pub(super) stances: Option<Stances>,
 }
 
 /// The member tags that change while a server runs.
@@ -195,7 +198,8 @@ impl Discovery {
 
 impl Announced {
     fn lan_tags(&self) -> Vec<(String, String)> {
-        let Condition { leaving, lagging, halt, survived_at, contested } = self.condition;
+        let Condition { leaving, lagging, halt, survived_at, contested, recovery, stances } =
+            self.condition;
         let flag = |is_set: bool| is_set.then(|| "1".to_owned());
         present([
             ("fresh", flag(self.fresh)),
@@ -208,6 +212,8 @@ impl Announced {
             (RECOVERIES_TAG, self.recoveries.map(|it| it.to_string())),
             (SURVIVED_TAG, survived_at.map(|it| it.to_string())),
             (CONTESTED_TAG, contested.map(|it| it.to_string())),
+            (RECOVERY_TAG, recovery.map(|it| it.to_string())),
+            (STANCES_TAG, stances.map(|it| it.to_string())),
         ])
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | This server | Result |
 //! | --- | --- |
-//! | has a leader, or hears from another server that its cluster had one beside that generation | The recovery is *contested*. It never halts this server, and an operator decides. |
+//! | has a leader, or hears from another server that its cluster had one beside that generation | The recovery is *contested*. It never halts this server, and an operator decides. Until then, [at most one side writes](super::split). |
 //! | has only just lost its leader | It waits. |
 //! | does not count the recovered disk as a member | Nothing: that disk was outdated. |
 //! | any other | It halts. |
@@ -56,11 +56,8 @@ impl Generations {
 
     /// The recovery of this server begins, or goes on after a restart.
     pub(super) fn on_recovery(&mut self, cx: &Cx, consensus: &Consensus, local: &mut LocalSync) {
-        let raft = consensus.raft();
-        if let Some(cluster) = raft.configuration().cluster()
-            && raft.logged_configuration().cluster() != Some(cluster)
-        {
-            self.survival = Some(RecoveryPoint(cluster, raft.last().index));
+        if let Some(cluster) = consensus.unlogged_recovery() {
+            self.survival = Some(RecoveryPoint(cluster, consensus.raft().last().index));
             local.save(cx.now(), vec![(SURVIVAL, text(self.survival))]);
         }
     }
@@ -145,18 +142,21 @@ fn supersedes(consensus: &Consensus, id: ServerId, later: &ServerTags) -> bool {
 
 /// Whether this server has lost its leader so recently that an election may still bring another one.
 fn may_elect(cx: &Cx, consensus: &Consensus) -> bool {
-    let election_max = consensus.raft().config().election_timeout * 4;
+    let election_max = consensus.election_max();
     consensus.freshness().age(cx.now()).is_some_and(|it| it < election_max) && !bug!(I22)
 }
 
 /// The other servers of this generation.
-fn peers<'a>(cx: &'a Cx, consensus: &Consensus) -> impl Iterator<Item = &'a ServerTags> + use<'a> {
+pub(super) fn peers<'a>(
+    cx: &'a Cx,
+    consensus: &Consensus,
+) -> impl Iterator<Item = &'a ServerTags> + use<'a> {
     let own = consensus.cluster();
     related(cx).map(|it| it.1).filter(move |it| own.is_some() && it.cluster == own)
 }
 
 /// The other servers of all generations of this cluster.
-fn related(cx: &Cx) -> impl Iterator<Item = (ServerId, &ServerTags)> {
+pub(super) fn related(cx: &Cx) -> impl Iterator<Item = (ServerId, &ServerTags)> {
     let servers = cx.directory.own_servers().map(|(id, it)| (id, it.tags()));
     servers.filter(|it| it.1.origin == cx.origin)
 }

@@ -11,6 +11,7 @@ use crate::cx::Cx;
 use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
 use crate::identity::recovery_check::RaftStatus;
 use crate::local::LocalSync;
+use crate::membership::Membership;
 use crate::rpc::{IncomingId, Reply, RpcError};
 
 impl Server {
@@ -46,6 +47,7 @@ impl Server {
     /// No other server has objected to the recovery of this one.
     pub(crate) fn begin_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
         self.generations.on_recovery(cx, &self.consensus, local);
+        self.split.on_recovery(cx, &self.consensus, local);
         self.halt.apply_file(cx, &mut self.consensus, local);
     }
 
@@ -56,8 +58,15 @@ impl Server {
         self.halt.apply_file(cx, &mut self.consensus, local);
     }
 
+    /// Decides whether this side of a recovery accepts writes.
+    pub(super) fn review_split(&mut self, cx: &Cx, local: &mut LocalSync) {
+        self.split.review(cx, &mut self.consensus, local, self.generations.contested());
+    }
+
     /// Halts or resumes this server, as the generations of the others require.
     pub(super) fn compare_generations(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        // A recovery that this server contests must have its stance.
+        self.review_split(cx, local);
         match self.generations.review(cx, &self.consensus, local) {
             Some(Verdict::Halt(reason)) => self.halt.halt(cx, &mut self.consensus, local, reason),
             Some(Verdict::Resume) => self.halt.end_supersession(cx, &mut self.consensus, local),
@@ -66,10 +75,32 @@ impl Server {
     }
 
     /// A part of the periodic check.
-    pub(super) fn check_integrity(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+    pub(super) fn check_integrity(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+        local: &mut LocalSync,
+    ) {
         self.own_moves.follow_log(cx, self.consensus.raft(), local);
         self.halt.save_ids(cx, &self.consensus, local);
         self.comparisons.check(cx, &self.consensus, &self.replica);
+        if self.consensus.has_peers() && !self.consensus.is_disk_full() {
+            self.split.availability.observe(cx, &self.consensus);
+            let is_urgent = self.misses_member(cx, membership);
+            self.split.availability.save(cx, local, is_urgent);
+        }
+    }
+
+    /// Whether another member of the Raft configuration may be cut off, and so begin a recovery unnoticed.
+    fn misses_member(&self, cx: &Cx, membership: &Membership) -> bool {
+        let (raft, now) = (self.raft(), cx.now());
+        let is_present = |id| {
+            let known = cx.directory.get(id).filter(|it| it.is_alive());
+            known.is_some_and(|it| !membership.lan().is_suspect(it.name()))
+                && (!raft.is_leader()
+                    || self.consensus.has_answered(now, id, raft.config().election_timeout))
+        };
+        raft.configuration().members().any(|it| it != raft.id() && !is_present(it))
     }
 
     pub(super) fn on_comparison(

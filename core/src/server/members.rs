@@ -14,7 +14,9 @@ use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
 use super::moves;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::identity::generation::{contested_recovery, incomplete_recovery, separate_recoveries};
+use crate::identity::generation::{
+    contested_recovery, incomplete_recovery, read_only_side, separate_recoveries,
+};
 use crate::local::LocalSync;
 use crate::membership::claims::needs_confirmation;
 use crate::membership::{Membership, ServerTags};
@@ -36,6 +38,8 @@ impl Server {
             halt: self.halt.tag(),
             survived_at: self.generations.survived_at(self.consensus.cluster()),
             contested: self.generations.contested().last().copied(),
+            recovery: self.split.recovery(&self.consensus),
+            stances: self.split.stances(&self.consensus),
         };
         self.discovery.announce(cx, membership, &self.consensus, condition);
     }
@@ -163,7 +167,12 @@ impl Server {
     /// The problems that only the components of this server know.
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
         let mut findings = self.moves.findings(cx);
-        findings.extend(self.recovery_finding(cx, membership));
+        let recovery = self.recovery_finding(cx, membership);
+        if self.consensus.is_read_only() && !self.raft().is_halted() {
+            findings.push(read_only_side(&cx.config().name, recovery));
+        } else {
+            findings.extend(recovery);
+        }
         findings.extend(
             self.halt
                 .finding(cx, &self.consensus)

@@ -94,6 +94,11 @@ impl Server {
                 None => unreachable!("only the leader describes sessions"),
             },
             OperatorCall::RenewSession(session) => {
+                if let Err(refusal) = self.consensus.check_writable(None)
+                    && !bug!(I31)
+                {
+                    return cx.fail(id, refusal.into());
+                }
                 return self.lead(cx, membership, |leadership, leader| {
                     leadership.expiry_mut().renew(leader, id, session, pretty);
                 });
@@ -110,7 +115,8 @@ impl Server {
                     return cx.fail(id, NOT_SPLIT);
                 }
                 self.is_review_due = true;
-                return cx.reply(id, Response::empty(200));
+                let shared = self.split.last_shared(cx, &self.consensus);
+                OperatorReply::Abandoned(shared.map(|it| self.replica.view().past_index_at(it)))
             }
             OperatorCall::TransferLeader { to } => return self.transfer(cx, id, to, pretty),
         };

@@ -253,6 +253,8 @@ impl Server {
         let clock = LeaderClock::new(self.replica.view().clock(), cx.now());
         self.consensus.establish(clock);
         self.consensus.update(cx, |raft, _| raft.announce_commit());
+        // The writes that have waited for this leader follow at once.
+        self.review_split(cx, local);
         self.leadership = Some(Leadership::new(cx, &self.consensus, &self.replica, clock));
         cx.event(Event::Established { term });
         self.lead(cx, membership, Leadership::begin);

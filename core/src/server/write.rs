@@ -112,6 +112,9 @@ impl Writes {
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
+        if let Err(refusal) = consensus.check_writable(mark) {
+            return cx.fail(id, refusal.into());
+        }
         if let Err(error) = check_format(cx, consensus, replica, (&write.entry, mark)) {
             return cx.fail(id, error.into());
         }
@@ -512,6 +515,9 @@ impl Writes {
         }
         if consensus.is_disk_full() {
             return Err(RpcError::DiskFull);
+        }
+        if let Err(refusal) = consensus.check_writable(mark) {
+            return super::split::refuse(proposal, &entry, refusal).map(Some);
         }
         let mut entry = self.expand(replica, &entry).unwrap_or(entry);
         if proposal.sync.is_none() {

@@ -403,6 +403,12 @@ impl Snapshot {
         self.kv.tombstones.len() + self.kv.prefix_tombstones.len()
     }
 
+    /// The keys, and then the prefixes, that were deleted after an index and still have tombstones.
+    pub(crate) fn deleted_after(&self, index: Index) -> [impl Iterator<Item = &[u8]>; 2] {
+        [&self.kv.tombstones, &self.kv.prefix_tombstones]
+            .map(|all| all.iter().filter(move |it| index < *it.1).map(|it| &it.0[..]))
+    }
+
     /// The index up to which to reap next, at most `through`. It covers `count` tombstones of each kind, and all
     /// others with the same index. `None`: no tombstone is old enough.
     pub fn reapable(&self, through: Index, count: usize) -> Option<Index> {

@@ -29,7 +29,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
-pub use self::preview::{Difference, preview};
+pub use self::preview::{Difference, preview, written_after};
 use crate::format::Format;
 use crate::kv_history;
 use crate::outcome::{Outcome, Reason, Refusal, Reply};
@@ -288,6 +288,12 @@ impl Snapshot {
     /// The position in the log of the last entry that was applied. Compare only this with Raft's indexes.
     pub const fn log_index(&self) -> Index {
         Index(self.index.0 - self.restore.skipped)
+    }
+
+    /// The index that the rows of the entry at this position in the log have. It may be too low if a restore has followed.
+    pub fn past_index_at(&self, position: Index) -> Index {
+        let index = self.index_at(position);
+        if self.restored_at() <= index { index } else { position }
     }
 
     /// The index of the last restore. Zero: there was none.

@@ -3,7 +3,7 @@
 //! The oracles of [`world`](crate::world) rely on one history that never loses a committed entry, and on one process for
 //! each node. So that simulation switches a copy off before its original is silent, and leaves out each recovery that
 //! would lose a write. Here any number of processes and clusters run on one network, and only what users see is checked:
-//! the acknowledged writes, who answers, and the findings. `sim/README.md` has the invariants ID-7 to ID-14.
+//! the acknowledged writes, who answers, and the findings. `sim/README.md` has the invariants ID-7 to ID-16.
 //!
 //! | module | part |
 //! | --- | --- |
@@ -13,6 +13,7 @@
 //! | `operator` | faults, writes, and the steps of the manual |
 //! | `scenarios` | each accident, with its invariants |
 //! | `recoveries` | the same for needed and mistaken recoveries |
+//! | `splits` | which side of a recovery accepts writes |
 //! | `forgery` | forged messages on the same network, for a fuzzer |
 //! | `features` | the data of all features on that network, through procedures that must lose nothing |
 //! | `transcript` | the requests for that |
@@ -26,6 +27,7 @@ mod operator;
 mod recoveries;
 mod requests;
 mod scenarios;
+mod splits;
 mod transcript;
 
 use std::ops::Range;

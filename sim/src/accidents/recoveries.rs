@@ -10,12 +10,13 @@ use super::operator::{Checked, Datacenter};
 
 impl Datacenter {
     pub(super) fn have_recovery(&mut self) -> Checked {
-        match self.rng.below(8) {
+        match self.rng.below(12) {
             0 => self.recover_beside_leader(),
             1 | 2 => self.recover_while_cut_off(),
             3 => self.recover_from_wrong_disk(),
             4 => self.recover_twice(),
             5 => self.recover_and_abandon(),
+            6..=9 => self.have_split(),
             _ => self.recover_after_loss(),
         }?;
         self.settle()?;
@@ -189,6 +190,7 @@ impl Datacenter {
         self.require("ID-10", (!is_kept).then(|| "the abandoned servers lack writes".to_owned()))?;
         self.give_up_all_but(&self.machine(lone).stored_state());
         self.servers = vec![lone];
+        self.expect_write_at(lone, "ID-12")?;
         // The client agents learn it from the abandoned servers. An operator who replaces those at once has to join.
         let is_impatient = self.rng.chance(1, 2);
         for client in self.clients.clone() {
@@ -230,6 +232,7 @@ impl Datacenter {
         self.expect_split(new, old)?;
         self.abandon(old)?;
         self.expect_superseded(&[old])?;
+        self.expect_write_at(new, "ID-12")?;
         self.network.crash(old);
         Ok(())
     }
@@ -301,15 +304,16 @@ impl Datacenter {
     }
 
     /// Follows the advice of `split_cluster` at a client agent whose servers are gone.
-    fn join(&mut self, client: usize, server: usize) -> Checked {
+    pub(super) fn join(&mut self, client: usize, server: usize) -> Checked {
         let addrs = vec![gossip_address(server)];
         self.network.operate(client, Call::Join { pool: PoolKind::Lan, addrs });
         self.expect_success("the join")
     }
 
     /// Follows the advice of `split_cluster` at a server.
-    fn abandon(&mut self, server: usize) -> Checked {
-        self.expect_advice(server, "split_cluster", ABANDON)?;
+    pub(super) fn abandon(&mut self, server: usize) -> Checked {
+        // Only a server that sees the other side alive gives this advice.
+        self.expect_advice(server, "split_cluster", "Choose the one to give up")?;
         self.network.abandon(server);
         let result = self.expect_success(ABANDON);
         // An election leaves the outcome unknown, so only the operator may repeat the call.
@@ -321,12 +325,12 @@ impl Datacenter {
         self.expect_success(ABANDON)
     }
 
-    fn expect_superseded(&mut self, servers: &[usize]) -> Checked {
+    pub(super) fn expect_superseded(&mut self, servers: &[usize]) -> Checked {
         servers.iter().try_for_each(|it| self.expect_halt(*it, "server_superseded", "ID-11"))
     }
 
     /// Starts empty servers in place of some that are out of service.
-    fn replace_all(&mut self, servers: &[usize]) {
+    pub(super) fn replace_all(&mut self, servers: &[usize]) {
         for &n in servers {
             self.servers.push(n);
             self.replace(n);
@@ -334,4 +338,4 @@ impl Datacenter {
     }
 }
 
-const ABANDON: &str = "tribune operator raft abandon";
+pub(super) const ABANDON: &str = "tribune operator raft abandon";

@@ -9,6 +9,7 @@ mod generations;
 pub(crate) mod keys;
 mod recoveries;
 mod replacements;
+mod splits;
 mod successors;
 
 use std::fs;

@@ -122,6 +122,8 @@ pub enum OperatorReply {
     PeerRemoved,
     /// To [`OperatorCall::TransferLeader`], after another server has become the leader.
     LeaderTransferred,
+    /// To [`OperatorCall::Abandon`]: the index after which the other side lacks the writes of this one, if it is known.
+    Abandoned(Option<Index>),
     /// To [`OperatorCall::AutopilotHealth`].
     Health(Health),
     /// To [`OperatorCall::AutopilotState`].

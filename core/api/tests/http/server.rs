@@ -100,7 +100,6 @@ impl Server {
                 call.response(Some("127.0.0.1:8300"), &peers, &datacenters)
             }
             Plan::Operator { call: OperatorCall::Page(page), pretty } => self.page(*page, pretty),
-            Plan::Operator { call: OperatorCall::Abandon, .. } => Response::empty(200),
             Plan::Operator { call, pretty } => {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))
@@ -258,10 +257,8 @@ fn operate(call: &OperatorCall) -> Result<OperatorReply, Error> {
         OperatorCall::AutopilotHealth => OperatorReply::Health(health),
         OperatorCall::AutopilotState => OperatorReply::State(health),
         OperatorCall::KvReplication => OperatorReply::KvReplication(Default::default()),
-        OperatorCall::Page(_)
-        | OperatorCall::Session(_)
-        | OperatorCall::RenewSession(_)
-        | OperatorCall::Abandon => {
+        OperatorCall::Abandon => OperatorReply::Abandoned(None),
+        OperatorCall::Page(_) | OperatorCall::Session(_) | OperatorCall::RenewSession(_) => {
             unreachable!()
         }
     })

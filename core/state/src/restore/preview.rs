@@ -1,13 +1,14 @@
-//! What a restore would change.
+//! What a restore would change, and what has changed in a backup since an index.
 
+use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
 use super::{Part, rows, supplement};
 use crate::catalog::fold;
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
-use crate::kv;
 use crate::table::{Effects, Snapshot, Tx};
+use crate::{acl, kv};
 
 /// A row that a restore changes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -49,10 +50,7 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
         new.acl_rows().filter(|it| !kept.contains(it)),
         |it| it.key(),
     );
-    add(&mut list, "acl", acl, |it| {
-        let label = if it.name.is_empty() { &it.description } else { &it.name };
-        format!("{} {} {label:?}", it.kind().name(), it.id)
-    });
+    add(&mut list, "acl", acl, acl_name);
     let evicted = supplement::evictions(current, backup, WallTime(0));
     let evicted = evicted.filter(|_| parts.contains(&Part::Acl)).map(|it| [None, Some(it)]);
     add(&mut list, "eviction", evicted, |it| it.name.clone());
@@ -64,6 +62,56 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
         "settings".to_owned()
     });
     list
+}
+
+/// Lists the rows that were written after an index, except for checks. Of deleted rows, only recent keys leave a trace.
+pub fn written_after(state: &Snapshot, index: Index) -> Vec<Difference> {
+    let (rows, mut list) = (state.all(), Vec::new());
+    let mut add = |kind, [create, modify]: [Index; 2], name: &dyn Fn() -> String| {
+        if index < modify {
+            let action = if index < create { "create" } else { "update" };
+            list.push(Difference { action, kind, name: name() });
+        }
+    };
+    let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
+    for (key, it) in rows.kv_list(b"").1 {
+        add("key", [it.create(), it.modify()], &|| text(key));
+    }
+    for node in rows.nodes().1 {
+        add("node", [node.create, node.modify], &|| node.name.clone());
+        for it in rows.node_services(&node.name).1.into_iter().flat_map(|it| it.services) {
+            add("service", [it.create, it.modify], &|| format!("{}/{}", node.name, it.id));
+        }
+    }
+    for it in rows.config_entries() {
+        add("config", [it.create, it.modify], &|| format!("{}/{}", it.kind, it.name));
+    }
+    for it in rows.intentions() {
+        add("intention", [it.create, it.modify], &|| {
+            format!("{} => {}", it.source, it.destination)
+        });
+    }
+    for it in rows.acl_rows() {
+        add("acl", [it.create, it.modify], &|| acl_name(it));
+    }
+    for it in rows.sessions().1 {
+        add("session", [it.create; 2], &|| it.id.to_string());
+    }
+    for it in rows.prepared_queries().1 {
+        add("query", [it.create, it.modify], &|| format!("{} {:?}", it.id, it.name));
+    }
+    if let Some(it) = rows.autopilot().1 {
+        add("autopilot", [it.create, it.modify], &|| "settings".to_owned());
+    }
+    for (kind, keys) in ["key", "prefix"].into_iter().zip(state.deleted_after(index)) {
+        list.extend(keys.map(|it| Difference { action: "delete", kind, name: text(it) }));
+    }
+    list
+}
+
+fn acl_name(row: &acl::Row) -> String {
+    let label = if row.name.is_empty() { &row.description } else { &row.name };
+    format!("{} {} {label:?}", row.kind().name(), row.id)
 }
 
 fn add<T: PartialEq>(

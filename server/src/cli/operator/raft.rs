@@ -1,9 +1,12 @@
 //! `tribune operator raft`: the servers of the Raft configuration.
 
+use std::fs::File;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use tribune_base::id::Index;
+use tribune_state::restore::{Difference, written_after};
 
 use super::super::format::Format;
 use super::super::snapshot;
@@ -33,7 +36,8 @@ impl Raft {
 
 /// Give up the agent's side of a cluster that a recovery has split
 ///
-/// Saves a backup of that side, and halts its servers. Its client agents go over to the other side.
+/// Saves a backup of that side, halts its servers, and lists the writes that only this side has. Its client agents
+/// go over to the other side.
 #[derive(Args, Debug)]
 pub(crate) struct Abandon {
     #[command(flatten)]
@@ -54,8 +58,42 @@ impl Abandon {
         }
         snapshot::save(&client, &self.file, terminal)?;
         let done = client.put("/v1/operator/raft/abandon", &[], "").and_then(|it| it.ok());
-        done.map_err(|error| format!("Error abandoning the cluster: {error}"))?;
-        terminal.line("The servers of this side halt. Leave them running until their client agents have gone over");
+        let done = done.map_err(|error| format!("Error abandoning the cluster: {error}"))?;
+        // A server of an earlier release responds without a body.
+        let shared = done.json().ok().filter(|it| *it != 0).map(Index);
+        terminal.line(
+            "The servers of this side halt. Leave them running until the other side accepts writes, and their client \
+             agents have gone over",
+        );
+        self.list_writes(shared, terminal)
+    }
+
+    /// Lists the writes in the backup that follow the index `shared`.
+    fn list_writes(
+        &self,
+        shared: Option<Index>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let path = self.file.display();
+        let compare = format!(
+            "`tribune snapshot restore -dry-run {path}` at the other side shows all differences"
+        );
+        let Some(shared) = shared else {
+            terminal.line(format!(
+                "The servers cannot tell which writes the other side lacks. {compare}"
+            ));
+            return Ok(());
+        };
+        let file =
+            File::open(&self.file).map_err(|error| format!("Error reading {path}: {error}"))?;
+        let writes = written_after(&snapshot::load(file)?.1, shared);
+        terminal.line(format!("Writes after index {shared} that are given up: {}", writes.len()));
+        for Difference { action, kind, name } in writes {
+            terminal.item(format!("{action} {kind} {name}"));
+        }
+        terminal.line(format!(
+            "This list lacks checks, and all deletions but recent ones of keys. {compare}"
+        ));
         Ok(())
     }
 }

@@ -107,6 +107,6 @@ fn open(args: &[String]) -> Result<File, String> {
     file.map_err(|it| format!("Error opening snapshot file: open {path}: {}", describe(&it)))
 }
 
-fn load(input: impl io::Read) -> Result<(Meta, tribune_state::Snapshot), String> {
+pub(super) fn load(input: impl io::Read) -> Result<(Meta, tribune_state::Snapshot), String> {
     archive::load(input).map_err(|error| format!("Error verifying snapshot: {error}"))
 }

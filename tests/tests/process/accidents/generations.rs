@@ -57,8 +57,11 @@ fn two_separate_recoveries_are_a_split_cluster_until_one_is_given_up() {
     }
 
     write_keys(&all.servers[1], "second");
+    eventually("the first one refuses writes", || {
+        all.servers[0].put("/v1/kv/stray", "").text().contains("has split the cluster")
+    });
     let (token, address) = (recovery_token(&all.client), all.servers[1].lan.to_string());
-    all.client.wait_until_ready();
+    eventually("the client agent reads there", || has_key(&all.client));
     assert!(failure(&all.client, &["join", &token, &address]).contains("have a leader"));
     all.servers[0].kill();
     assert_eq!(all.client.put("/v1/kv/stray", "").status, 500);

@@ -15,6 +15,7 @@ impl OperatorReply {
             Self::Servers(servers) => Json::of(&object! { "Servers": servers[..], "Index": 0_u64 }),
             Self::PeerRemoved => return Response::empty(200),
             Self::LeaderTransferred => Json::of(&object! { "Success": true }),
+            Self::Abandoned(shared) => Json::of(&shared.unwrap_or_default().0),
             Self::Health(it) => return health(it, pretty),
             Self::State(it) => state(it),
             Self::KvReplication(status) => return replication::status(status, pretty),

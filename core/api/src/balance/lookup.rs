@@ -1,10 +1,12 @@
 //! Applies the [`Rules`] to the instances of a service in the state. It reads only as many as an answer needs.
 
+use std::rc::Rc;
+
 use tribune_state::catalog::Condition;
 use tribune_state::mesh::Route;
 use tribune_state::{HealthInstance, Instance, Locality, Reader, Status, aggregate};
 
-use super::draw::{Order, in_weighted_order};
+use super::draw::{Member, Order, in_order_of_zones, in_weighted_order};
 use super::{InstanceGroup, InstanceState, Placement, Rules};
 
 /// One lookup of a service.
@@ -105,12 +107,51 @@ impl<'a> ServiceLookup<'a> {
         let mut placed: Vec<_> =
             classes.into_iter().zip(self.rules.place(&groups, caller)).collect();
         placed.retain(|it| it.1.is_usable() && !it.1.is_standby());
-        let sizes = placed.iter().map(|it| (it.0.size(), order.rate(it.1)));
-        let drawn = in_weighted_order(sizes, seed);
+        let sizes = placed.iter().map(|it| (it.0.size(), it.1));
+        let drawn = match order {
+            Order::ByShare => {
+                in_weighted_order(sizes.map(|it| (it.0, order.rate(it.1))), seed, |_| None)
+            }
+            Order::ByZone => in_order_of_zones(&Vec::from_iter(sizes), seed),
+        };
         Box::new(drawn.filter_map(move |(class, number)| {
             let (class, placement) = placed[class];
             Some((class.get(number)?.0, placement))
         }))
+    }
+
+    /// Like [`draw`](Self::draw) without zones, if the instances of a class can differ in the status that counts. `status`
+    /// gets only those that are drawn.
+    pub(crate) fn draw_each<S>(
+        self,
+        service: &str,
+        order: Order,
+        seed: u64,
+        status: S,
+    ) -> Box<dyn Iterator<Item = (Instance<'a>, Placement)> + 'a>
+    where
+        S: Fn((Instance<'a>, Status)) -> Option<Status> + 'a,
+    {
+        if order.is_uniform(self.rows, service) {
+            return self.draw(service, None, order, seed, status);
+        }
+        let classes = self.rows.classes(service);
+        let highest_weight = |(it, status): (Instance<'_>, Status)| {
+            let other =
+                if status == Status::Passing { 0 } else { it.service.weights.warning.max(1) };
+            it.service.weights.passing.max(other).min(u16::MAX.into()) as f64
+        };
+        let sizes: Vec<_> =
+            classes.iter().map(|it| (it.size(), highest_weight(it.sample()))).collect();
+        let judged = Rc::new(move |(class, number): Member| {
+            let it = classes[class].get(number)?;
+            Some((it.0, self.judge((it.0, status(it)?)))).filter(|it| it.1.is_usable())
+        });
+        let judge = Rc::clone(&judged);
+        let weight = move |it| Some(order.rate(judge(it)?.1));
+        Box::new(
+            in_weighted_order(sizes.into_iter(), seed, weight).filter_map(move |it| judged(it)),
+        )
     }
 }
 

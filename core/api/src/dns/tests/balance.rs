@@ -10,6 +10,7 @@ use tribune_state::mesh;
 use tribune_state::prepared_query::{self, PreparedQuery, ServiceQuery};
 
 use super::*;
+use crate::balance::{Order, ServiceLookup};
 use crate::v1::config;
 use crate::v1::query::Rows;
 
@@ -104,6 +105,100 @@ fn calls_stay_in_their_zone_and_overload_no_instance_while_one_zone_drains() {
         assert_eq!(loads.len(), usize::from(29 - failed));
         let mean = 6_000 / loads.len();
         assert!(loads.values().all(|it| *it < mean * 17 / 10), "{loads:?}");
+    }
+}
+
+#[test]
+fn each_zone_has_its_share_of_the_weights_wherever_an_answer_is_cut() {
+    for sizes in [[5, 20, 20], [5, 100, 100], [14, 20, 20], [2, 10, 30], [1, 2, 2]] {
+        let mut store = Store::default();
+        for (zone, size) in (0..).zip(sizes) {
+            (0..size).for_each(|number| apply(&mut store, instance(zone, number)));
+        }
+        apply(&mut store, prefer_zone());
+        let records = |seed| {
+            let query_source = &QuerySource::default();
+            let question =
+                Question { name: WEB, kind: Srv, answers_max: 300, query_source, found: None };
+            let (rows, rng) = (store.view().all(), &mut Rng::new(seed));
+            let answer = answer(&question, rows, &Coordinates::default(), &in_zone(0), 0, rng);
+            let zone_and_weight = |it: &Record| {
+                let RecordData::Srv { weight, target, .. } = &it.data else { panic!("{it:?}") };
+                (target[1..2].parse::<usize>().unwrap(), *weight)
+            };
+            Vec::from_iter(answer.answers.iter().map(zone_and_weight))
+        };
+        let answers: Vec<_> = (0..1_000).map(records).collect();
+        let share = |zone, len| {
+            let of = |all: &Vec<(usize, u16)>| {
+                let kept = || all.iter().take(len).map(|it| (it.0, f64::from(it.1)));
+                kept().filter(|it| it.0 == zone).map(|it| it.1).sum::<f64>()
+                    / kept().map(|it| it.1).sum::<f64>()
+            };
+            answers.iter().map(of).sum::<f64>() / 1_000.0
+        };
+        let weights: BTreeSet<_> = answers.iter().flatten().collect();
+        assert!(weights.len() <= 3, "the instances of a zone have one weight: {weights:?}");
+        assert!(sizes != [5, 20, 20] || (0.46..0.48).contains(&share(0, 300)));
+        for (zone, len) in (0..3).flat_map(|zone| [1, 2, 3, 8, 19, 40].map(|len| (zone, len))) {
+            let (part, whole) = (share(zone, len), share(zone, 300));
+            assert!((part - whole).abs() < 0.045, "{sizes:?}, {zone}, {len}: {part} for {whole}");
+        }
+    }
+}
+
+#[test]
+fn an_ignored_check_lowers_no_weight_and_another_one_does() {
+    // Without the passing instance, the service fails open.
+    for first in [Status::Passing, Status::Critical] {
+        let mut store = Store::default();
+        let with = |number, id: &str, status| {
+            let mut it = checked(weighted(instance(0, number), 4, 1), "web", status);
+            it.checks[0].id = id.into();
+            it
+        };
+        apply(&mut store, with(0, "disk", first));
+        apply(&mut store, with(1, "disk", Status::Critical));
+        apply(&mut store, with(2, "web", Status::Critical));
+        apply(&mut store, with(3, "disk", Status::Warning));
+        apply(&mut store, with(4, "web", Status::Warning));
+        apply(
+            &mut store,
+            entry(&json!({ "Kind": "service-defaults", "Name": "web", "FailOpen": true })),
+        );
+        let ignore_check_ids = Some(vec!["disk".to_owned()]);
+        let service =
+            ServiceQuery { service: "web".into(), ignore_check_ids, ..ServiceQuery::default() };
+        let query = PreparedQuery { id: Uuid(1), name: "q".into(), service, ..Default::default() };
+        apply(&mut store, Command::PreparedQuery(prepared_query::Command::Create(query.into())));
+        assert_eq!(store.view().all().is_failing_open("web"), first == Status::Critical);
+        let mut firsts = [0_usize; 5];
+        for seed in 0..2_600 {
+            let all = addresses(&store, &Config::new("dc1"), "q.query.consul", 9, seed);
+            assert_eq!(all.len(), 4);
+            firsts[usize::from(all[0].octets()[3])] += 1;
+        }
+        let is_near = |(count, want): (&usize, usize)| count.abs_diff(want) <= want / 5;
+        assert!(firsts.iter().zip([800, 800, 0, 800, 200]).all(is_near), "{firsts:?}");
+    }
+}
+
+#[test]
+fn a_draw_looks_at_few_more_instances_than_it_returns() {
+    for status in [Status::Passing, Status::Critical] {
+        let mut store = Store::default();
+        for number in 0..200 {
+            let it = weighted(instance(0, number), if number == 0 { 2 } else { 1 }, 1);
+            apply(&mut store, checked(it, "disk", status));
+        }
+        let looks = std::cell::Cell::new(0);
+        let lookup = ServiceLookup::among(store.view().all(), false, []);
+        let drawn = lookup.draw_each("web", Order::ByShare, 1, |_| {
+            looks.set(looks.get() + 1);
+            Some(Status::Passing)
+        });
+        assert_eq!(drawn.take(3).count(), 3);
+        assert!(looks.get() <= 6, "{looks:?}");
     }
 }
 

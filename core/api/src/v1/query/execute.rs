@@ -141,25 +141,34 @@ impl Execution {
     ) -> Box<dyn Iterator<Item = (Instance<'a>, Placement)> + 'a> {
         let (rules, rows) = (&query.service, snapshot.for_query(query));
         let (service, ignored) = (&rules.service, ignored_checks(rules));
-        // What the state knows about a whole service or a class counts all checks.
-        let needs_all_checks = !ignored.is_empty()
-            && (rows.is_failing_open(service) || !order.is_uniform(rows, service));
         let is_ordered = self.limit != 0 || self.near(rules, rows).is_some();
-        if rules.connect || self.connect || is_ordered || needs_all_checks {
+        if rules.connect || self.connect || is_ordered {
             let all = self.instances(query, snapshot, coordinates, order).into_iter();
             return Box::new(all.map(|(it, placement)| (instance_of(&it), placement)));
         }
         let wants = wants(rules);
-        let lookup = ServiceLookup::new(rows, service, Route::Direct, rules.only_passing, |it| {
-            wants(it.node, it.service)
-        });
-        let drawn = lookup.draw(service, None, order, self.seed, move |(it, status)| {
-            if ignored.is_empty() {
-                Some(status)
-            } else {
-                Some(status_of(&rows.health_of(it)?, &ignored))
-            }
-        });
+        let is_wanted = |it: Instance<'_>| wants(it.node, it.service);
+        let has_ignored = !ignored.is_empty();
+        let status = move |(it, status): (Instance<'a>, Status)| {
+            let counts = status == Status::Passing || !has_ignored;
+            Some(if counts { status } else { status_of(&rows.health_of(it)?, &ignored) })
+        };
+        // What the state knows about a whole service or a class counts all checks.
+        let lookup = if has_ignored && rows.is_failing_open(service) {
+            let all = rows.draw_statuses(service, self.seed).filter(|it| is_wanted(it.0));
+            ServiceLookup::among(
+                rows,
+                rules.only_passing,
+                all.filter_map(|it| Some((it.0, status(it)?))),
+            )
+        } else {
+            ServiceLookup::new(rows, service, Route::Direct, rules.only_passing, is_wanted)
+        };
+        let drawn = if has_ignored {
+            lookup.draw_each(service, order, self.seed, status)
+        } else {
+            lookup.draw(service, None, order, self.seed, status)
+        };
         Box::new(drawn.filter(move |it| accepts(rules, it.1) && wants(it.0.node, it.0.service)))
     }
 

@@ -3,6 +3,7 @@
 
 mod dotenv;
 pub(crate) mod events;
+mod placeholders;
 mod properties;
 #[cfg(test)]
 mod tests;
@@ -52,16 +53,13 @@ pub fn check(key: &str, value: &[u8], previous: Option<&[u8]>) -> Result<(), Str
     Format::of(key, value, previous).check(key, value)
 }
 
-/// Whether a value is TOML only after its program has replaced something like `${SIZE}` or `{{ range }}`.
-#[doc(hidden)]
-pub fn is_toml_with_placeholders(key: &str, value: &[u8]) -> bool {
-    let has_placeholder = |text: String| {
-        let mut lines = text.lines().filter(|it| !it.trim_start().starts_with('#'));
-        lines.any(|line| ["${", "{{", "{%", "<%"].iter().any(|it| line.contains(it)))
-    };
-    !is_flag(key)
-        && Format::of_name(key) == Some(Format::Toml)
-        && Format::Toml.text(value).is_ok_and(has_placeholder)
+/// Checks TOML as it is after its program has replaced something like `${SIZE}` or `{{ range }}`. `None`: the key has
+/// another format.
+pub fn check_filled_toml(key: &str, value: &[u8]) -> Option<Result<(), String>> {
+    let is_toml =
+        !is_flag(key) && Format::of_name(key) == Some(Format::Toml) && !value.contains(&0);
+    let text = Format::Toml.text(value).ok().filter(|_| is_toml)?;
+    Some(Format::Toml.check(key, placeholders::filled(&text).as_bytes()))
 }
 
 /// Checks a value only if its key is a feature flag.

@@ -148,6 +148,46 @@ fn a_value_is_checked_by_its_name_its_previous_value_or_its_beginning() {
 }
 
 #[test]
+fn placeholders_excuse_only_the_errors_that_they_cause() {
+    for template in [
+        "size = ${BATCH}",
+        "size = ${A:-${B:-${C}}}",
+        "{# if it is set #}\nsize = {{{ size }}}",
+        "url = \"postgres://${HOST}/shop\"\nrate = ${A}.${B:-5}",
+        "[${A}]\nx = 1\n[${B}]\nx = 1\n${KEY}_max = <%= max %>\n${MORE} # of the tenant",
+        "name = \"{{ key \"a/b\" }}\"\n{{ key \"block\" }}",
+        "{{ range ls \"a\" -}}\n{{ .Key }} = {{ .Value }}\n{{- end }}",
+        "a = [{{ range $i, $it := x }}{{ if $i }}, {{ end }}\"{{ $it }}\"{{ end }}]",
+        "{{ $n := 1 }}{{/* two\nlines */}}a = {{ if x }}true{{ else }}false{{ end }}",
+        "{% if a %}\nx = 1\n{% else %}\n{% if b %}x = 2{% endif %}\nx = 3\n{% endif %}",
+        "<% all.each do |it| %>\n[[pool]]\nsize = <%= it %>\n<% end %>",
+        "{{#on}}x = 1{{/on}}{{^on}}x = 2{{/on}}",
+        "price = \"${\"\nsize = ${A}",
+    ] {
+        let check = |text: &str| super::check_filled_toml("a.toml", text.as_bytes()).unwrap();
+        assert_eq!(check(template), Ok(()), "{template}");
+        for mistake in ["pool = 1O", "[cache", "url = \"${HOST}", "size = ${BATCH", "${A} ${B} = 1"]
+        {
+            let after = format!("Not TOML: line {}:", template.lines().count() + 1);
+            for (text, want) in [
+                (format!("{template}\n{mistake}"), &*after),
+                (format!("{mistake}\n{template}"), "Not TOML: line 1:"),
+            ] {
+                assert!(
+                    check(&text).is_err_and(|it| it.starts_with(want)),
+                    "{text}: {:?}",
+                    check(&text)
+                );
+            }
+        }
+    }
+    for (key, text) in [("a.json", r#"{"a": "${A}",}"#), ("a.yml", "a: ${A}\nb: [")] {
+        assert!(check(key, text.as_bytes(), None).is_err(), "{text}");
+        assert_eq!(super::check_filled_toml(key, text.as_bytes()), None);
+    }
+}
+
+#[test]
 fn a_flag_is_off_if_no_caller_can_get_true() {
     let staff = r#"{"var": "staff"}"#;
     for (default, rule, want) in [

@@ -1,20 +1,23 @@
 //! Decides how `tribune kv apply` ends, from what the command reads after its write. Times count from that write.
 //!
-//! Each application or service is judged by itself, by its instances that read the changes.
+//! Each application or service is judged by itself, by its instances that read the changes. Each of them has a place, which
+//! its successors take over. An instance *lasts* if it stays healthy for its [`Soak`].
 //!
 //! | If | Then |
 //! | --- | --- |
 //! | another writer has changed a key of the directory | `Unverified` |
-//! | a subject fails with the changes, and one of its instances worked before | `RollBack` |
+//! | in each place an instance has lasted, or it was told to stop and has no successor | `Passed` |
+//! | a subject fails, and no more of its instances had failed on the earlier keys than had worked | `RollBack` |
 //! | a subject fails otherwise | `Unverified`, unless another one causes a rollback meanwhile |
-//! | each subject has been well for its [`Soak`] | `Passed` |
 //!
 //! The caller makes a rollback depend on the indexes of all keys of the directory.
 
 mod group;
 #[cfg(test)]
 mod model;
+mod place;
 mod soak;
+mod status;
 #[cfg(test)]
 mod tests;
 
@@ -25,42 +28,38 @@ use tribune_api::diagnosis::list;
 use tribune_base::duration;
 
 use crate::report::Failure;
-pub use group::{Condition, InstanceStatus, NewestKey, Reads, Subject};
-use group::{Fault, Group};
+use group::Group;
 pub use soak::Soak;
+pub use status::{Condition, InstanceStatus};
 
-/// The durations that a user chooses.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
+/// What a deployment watches.
+#[derive(Clone, Debug)]
+pub enum Subject {
+    /// The instances that report under this name.
+    Application(String),
+    /// The instances of a service, by their health checks.
+    Service(String),
+}
+
+/// What a deployment asks of the instances.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Policy {
     /// How long all must be well.
     pub soak: Duration,
     /// How long an instance may be missing.
     pub grace: Duration,
     /// How long it may take, besides the soak, until one more instance has the change.
     pub timeout: Duration,
-}
-
-/// What a deployment asks of the instances.
-#[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    /// The durations.
-    pub timing: Timing,
     /// How long the report of a killed instance can stay. Zero: there are no reports.
     pub report_expiry: Duration,
-    /// The fewest instances of each subject.
-    pub instances_min: usize,
-    /// If this run has no changes: the index at which an earlier run has written the keys.
-    pub unchanged_since: Option<u64>,
-}
-
-/// What a deployment need not wait for.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Exemptions {
-    /// A subject may have no instance, as long as one of another subject runs and reads the changes.
-    pub allows_idle: bool,
-    /// This run has no changes, and the keys are older than a verification takes.
-    pub has_old_keys: bool,
+    /// The fewest instances of each subject, if the user names a number.
+    pub instances_min: Option<usize>,
+    /// Whether this run changes keys.
+    pub has_changes: bool,
+    /// The newest index of the directory's keys, before this run.
+    pub written_at: u64,
+    /// An index that is older than a verification takes, or 0.
+    pub settled_at: u64,
 }
 
 /// What the command has read, in the order of the fields.
@@ -98,65 +97,36 @@ pub enum Verdict {
 }
 
 /// One run of `tribune kv apply`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Deployment {
     policy: Policy,
     groups: Vec<Group>,
     /// The index of each key of the directory, after the write.
     indexes: BTreeMap<String, u64>,
-    /// The newest index of the keys that the directory has or that instances read.
-    newest_index: u64,
-    /// Whether the instances need no soak because each reading has found all well on old keys.
-    has_old_keys: bool,
-    /// The most instances that have been well at once.
-    finished_max: usize,
+    /// The steps of all subjects, at the last reading.
+    steps: usize,
+    /// The most that they have had.
+    steps_max: usize,
     /// When that number was reached.
     progressed_at: Duration,
     needs_whole: bool,
-    warnings: Vec<String>,
+    /// What the user should know. The caller takes them.
+    pub warnings: Vec<String>,
 }
 
 impl Deployment {
     /// Takes each subject with its instances before the write.
-    ///
-    /// # Errors
-    ///
-    /// Instances run, and all read none of the keys, so nothing is to be written.
-    pub fn new(
-        policy: Policy,
-        before: Vec<(Subject, Vec<InstanceStatus>)>,
-    ) -> Result<Self, String> {
-        Self::with_exemptions(policy, Exemptions::default(), before)
-    }
-
-    /// The same with exemptions.
-    #[doc(hidden)]
-    pub fn with_exemptions(
-        mut policy: Policy,
-        Exemptions { allows_idle, has_old_keys }: Exemptions,
-        before: Vec<(Subject, Vec<InstanceStatus>)>,
-    ) -> Result<Self, String> {
-        let applications = || before.iter().filter(|it| matches!(it.0, Subject::Application(_)));
-        if applications().flat_map(|it| &it.1).all(|it| it.reads == Reads::Nothing)
-            && let Some((Subject::Application(name), _)) =
-                applications().find(|it| it.1.iter().any(|it| it.session.is_some()))
-        {
-            return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
-        }
-        if has_old_keys {
-            // No failure counts as one of a run that was killed.
-            policy.unchanged_since = Some(u64::MAX);
-        }
-        let least = policy.unchanged_since.map_or(Reads::Changes, |_| Reads::Unchanged);
-        let mut all = before.iter().flat_map(|it| &it.1);
-        let allows_idle = allows_idle && all.any(|it| it.session.is_some() && least <= it.reads);
+    pub fn new(policy: Policy, before: Vec<(Subject, Vec<InstanceStatus>)>) -> Self {
+        let may_idle =
+            before.iter().flat_map(|it| &it.1).any(|it| it.session.is_some() && it.reads_keys);
         let (mut groups, mut idle, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (subject, statuses) in before {
-            let is_idle = allows_idle && statuses.is_empty();
-            let instances_min = if is_idle { 0 } else { policy.instances_min };
-            let mut group = Group::new(subject, &statuses, Policy { instances_min, ..policy });
-            idle.extend(is_idle.then(|| group.name().to_owned()));
-            warnings.append(&mut group.warnings);
+            let group = Group::new(subject, &statuses, policy, may_idle);
+            if !group.is_concerned() && statuses.is_empty() {
+                idle.push(group.name().to_owned());
+            } else if group.is_affected() {
+                warnings.extend(group.warnings(&statuses));
+            }
             groups.push(group);
         }
         if NAMED_MAX < warnings.len() {
@@ -166,20 +136,10 @@ impl Deployment {
         if !idle.is_empty() {
             warnings.push(format!("these have no instance, and are not verified: {}", list(&idle)));
         }
-        if !groups.is_empty() && !groups.iter().any(Group::is_concerned) {
+        if !groups.is_empty() && !groups.iter().any(Group::is_affected) {
             warnings.push("no instance reads the keys that change".to_owned());
         }
-        Ok(Self {
-            policy,
-            groups,
-            indexes: BTreeMap::new(),
-            newest_index: 0,
-            has_old_keys,
-            finished_max: 0,
-            progressed_at: Duration::ZERO,
-            needs_whole: true,
-            warnings,
-        })
+        Self { policy, groups, needs_whole: true, warnings, ..Self::default() }
     }
 
     /// The changes are written. `indexes` also has the keys of the directory that needed no change.
@@ -194,34 +154,41 @@ impl Deployment {
 
     /// Returns the verdict, once there is one.
     pub fn observe(&mut self, seen: &Observation, now: Duration) -> Option<Verdict> {
-        let faults = self.faults(seen, now);
-        self.has_old_keys &= self.is_soaking();
-        let is_over = |this: &Self| this.has_old_keys || this.watched().all(Group::has_soaked);
-        let newest = seen
-            .groups
-            .iter()
-            .flatten()
-            .map(|it| it.newest_key.index)
-            .fold(self.newest_index, u64::max);
-        let has_later_write = std::mem::replace(&mut self.newest_index, newest) < newest;
-        self.needs_whole = has_later_write || !faults.is_empty() || is_over(self);
+        let groups = self.groups.iter_mut().zip(&seen.groups);
+        let causes: Vec<_> =
+            groups.map(|(it, all)| it.update(all, &seen.leader, now, &mut self.warnings)).collect();
+        let steps = self.groups.iter().map(Group::steps).sum();
+        if self.steps_max < steps {
+            (self.steps_max, self.progressed_at) = (steps, now);
+        }
+        let mut faults = Vec::new();
+        for (number, (group, cause)) in self.groups.iter().zip(causes).enumerate() {
+            let fault = cause.map(|it| (it, true)).or_else(|| group.lateness(self.deadline(), now));
+            faults.extend(fault.filter(|_| group.failure.is_none()).map(|it| (number, it)));
+        }
+        // A killed instance that reads no changed key counts until its report has expired.
+        let is_due = !self.policy.has_changes || self.policy.report_expiry <= now;
+        let is_over = |this: &Self| this.watched().all(|it| is_due && it.has_passed(now));
+        // Another writer may have caused a step back, or the last step.
+        let last = std::mem::replace(&mut self.steps, steps);
+        let has_news = steps < last || last < steps && self.watched().all(Group::is_soaking);
+        self.needs_whole = has_news || !faults.is_empty() || is_over(self);
 
         let edited = self.edited(seen.folder.as_ref()?);
         if !edited.is_empty() {
             // The instances no longer run the keys of this deployment, so it learns nothing from them.
-            return Some(Verdict::Unverified(format!(
-                "another writer has changed {}",
-                list(&edited)
-            )));
+            let keys = list(&edited);
+            return Some(Verdict::Unverified(format!("another writer has changed {keys}")));
         }
-        for (number, Fault { mut cause, is_of_changes }) in faults {
+        for (number, (mut cause, is_worse)) in faults {
+            let may_restore = is_worse && self.policy.has_changes;
             if 1 < self.groups.len() {
                 cause = format!("{}: {cause}", self.groups[number].name());
             }
             let group = &mut self.groups[number];
-            group.failure = Some(match group.objection().filter(|_| is_of_changes) {
+            group.failure = Some(match group.objection().filter(|_| may_restore) {
                 Some(why) => format!("{cause}, but {why}"),
-                None if is_of_changes => return Some(Verdict::RollBack(cause)),
+                None if may_restore => return Some(Verdict::RollBack(cause)),
                 None => cause,
             });
         }
@@ -233,18 +200,15 @@ impl Deployment {
             let unhealthy = self.groups.iter().map(|it| it.unhealthy).sum();
             return Some(Verdict::Passed { unhealthy });
         }
-        let others = if self.watched().any(Group::is_concerned) {
-            ". The other instances are healthy"
-        } else {
-            ""
-        };
+        let has_others = self.watched().any(Group::is_concerned);
+        let others = if has_others { ". The other instances are healthy" } else { "" };
         Some(Verdict::Unverified(format!("{}{others}", failures.join("; "))))
     }
 
     /// A reading has failed. That says nothing about the keys, so no rollback follows.
     pub fn on_error(&mut self, error: &Failure, now: Duration) -> Option<Verdict> {
-        for group in &mut self.groups {
-            group.soak.reset();
+        for place in self.groups.iter_mut().flat_map(|it| it.places.values_mut()) {
+            place.soak.reset();
         }
         self.needs_whole = true;
         match error {
@@ -258,17 +222,11 @@ impl Deployment {
     /// The user has cancelled the command. Nothing has failed, so a correction for any subject stays.
     pub fn on_interrupt(&self) -> Verdict {
         let cause = "the verification was interrupted".to_owned();
-        match self.groups.iter().filter(|it| it.is_concerned()).find_map(Group::objection) {
-            _ if self.policy.unchanged_since.is_some() => Verdict::Unverified(cause),
+        match self.groups.iter().filter(|it| it.is_affected()).find_map(Group::objection) {
+            _ if !self.policy.has_changes => Verdict::Unverified(cause),
             Some(why) => Verdict::Unverified(format!("{cause}, but {why}")),
             None => Verdict::RollBack(cause),
         }
-    }
-
-    /// What the user should know, since the last call.
-    pub fn take_warnings(&mut self) -> Vec<String> {
-        let of_groups = self.groups.iter_mut().flat_map(|it| it.warnings.drain(..));
-        self.warnings.drain(..).chain(of_groups).collect()
     }
 
     /// How far the instances have come.
@@ -278,49 +236,16 @@ impl Deployment {
         if NAMED_MAX < shown.len() {
             let all = shown.len();
             shown.retain(|it| !it.is_soaking());
-            parts.push(format!(
-                "{} of {all} applications and services are healthy",
-                all - shown.len()
-            ));
+            let healthy = all - shown.len();
+            parts.push(format!("{healthy} of {all} applications and services are healthy"));
         }
         parts.extend(shown.into_iter().take(NAMED_MAX).map(Group::progress));
-        let time = self.policy.timing.soak + self.policy.report_expiry;
-        if self.is_soaking() && !self.has_old_keys && !self.watched().all(Group::has_soaked) {
+        let time = self.policy.soak + self.policy.report_expiry;
+        let is_waiting = self.watched().any(|it| !it.has_passed(Duration::ZERO));
+        if is_waiting && self.watched().all(Group::is_soaking) {
             parts.push(format!("watching for {}", duration::format(time)));
         }
         parts.join("; ")
-    }
-
-    pub(crate) const fn is_soaking(&self) -> bool {
-        // A released constant function calls this one, so it can use no iterator.
-        let mut groups = self.groups.as_slice();
-        while let [first, others @ ..] = groups {
-            if first.failure.is_none() && !first.is_soaking() {
-                return false;
-            }
-            groups = others;
-        }
-        true
-    }
-
-    /// Updates the subjects, and returns their faults with their positions.
-    fn faults(&mut self, seen: &Observation, now: Duration) -> Vec<(usize, Fault)> {
-        let mut faults = Vec::new();
-        for (group, statuses) in self.groups.iter_mut().zip(&seen.groups) {
-            faults.push(group.update(statuses, &seen.leader, now));
-        }
-        let finished = self.groups.iter().map(Group::finished).sum();
-        if self.finished_max < finished {
-            (self.finished_max, self.progressed_at) = (finished, now);
-        }
-        let mut found = Vec::new();
-        for (number, (group, fault)) in self.groups.iter().zip(faults).enumerate() {
-            // A soak that has begun in time may end.
-            let is_late = self.deadline() < group.soak.since().unwrap_or(now);
-            let fault = fault.or_else(|| is_late.then(|| group.lateness()));
-            found.extend(fault.filter(|_| group.failure.is_none()).map(|it| (number, it)));
-        }
-        found
     }
 
     /// The subjects that have not failed.
@@ -329,8 +254,7 @@ impl Deployment {
     }
 
     fn deadline(&self) -> Duration {
-        let Timing { soak, timeout, .. } = self.policy.timing;
-        self.progressed_at + timeout + soak
+        self.progressed_at + self.policy.timeout + self.policy.soak
     }
 
     /// The keys in which the folder is not as this run has left it.

@@ -9,7 +9,7 @@ use tribune_client::rows::{Rows, Update};
 use tribune_client::{ApiClient, Reply, RequestError};
 
 use crate::data::{Answer, Part};
-use crate::deployment::{Condition, InstanceStatus, NewestKey, Reads};
+use crate::deployment::{Condition, InstanceStatus};
 use crate::feed::read::{Failure, Reader};
 use crate::progress::State;
 use crate::report::Report;
@@ -24,6 +24,8 @@ pub struct Instance {
     pub report: Report,
     /// Whether the state of the report is about the current keys.
     pub is_current: bool,
+    /// The indexes at which its key was created, and last written.
+    indexes: (u64, u64),
 }
 
 /// Follows the reports of an application. After the first reading, it transfers only those that have changed.
@@ -36,13 +38,8 @@ pub struct Reports {
     sessions: BTreeMap<String, String>,
     /// The last reports of the instances whose keys were deleted while this followed them.
     deleted: BTreeMap<String, Instance>,
-    /// The version of each list of sources, as of the last report about it.
-    versions: BTreeMap<Vec<What>, Version>,
-}
-
-struct Version {
-    digest: String,
-    newest_key: NewestKey,
+    /// The digest of each list of sources, as of the last report about it.
+    versions: BTreeMap<Vec<What>, String>,
 }
 
 /// Reads the reports of an application.
@@ -176,11 +173,12 @@ impl Reports {
             if !is_current {
                 outdated.insert(report.reads.clone());
             }
+            let indexes = (pair.create_index, pair.modify_index);
             if let Some(session) = pair.session.filter(|_| exists) {
                 self.sessions.insert(id.clone(), session);
             }
             let reports = if exists { &mut self.by_id } else { &mut self.deleted };
-            reports.insert(id.clone(), Instance { id, report, is_current });
+            reports.insert(id.clone(), Instance { id, report, is_current, indexes });
         }
         Ok(outdated)
     }
@@ -214,12 +212,18 @@ impl Reports {
         self.sessions.values().map(String::as_str).collect()
     }
 
-    /// All reports as a deployment sees them, also those of instances that have ended.
-    pub fn statuses(&self, reads: impl Fn(&Instance) -> Reads) -> Vec<InstanceStatus> {
+    /// All reports as a deployment sees them, also those of instances that have ended. `keys` are the deployed ones.
+    pub fn statuses(&self, keys: &BTreeSet<String>) -> Vec<InstanceStatus> {
         let listed: BTreeSet<_> = self.all().map(|it| &it.id).collect();
+        // A process that starts after a crash may be the successor, under another id.
+        let has_crashed = |it: &&Instance| !self.runs(it) && it.failure().is_some();
+        let crashed_at: Vec<_> =
+            self.by_id.values().filter(has_crashed).map(|it| it.indexes.1).collect();
+        let last_start = self.by_id.values().map(|it| it.indexes.0).max().unwrap_or_default();
         let mut statuses = Vec::new();
         for instance in self.by_id.values().chain(self.deleted.values()) {
-            let Instance { id, report, is_current } = instance;
+            let &Instance { ref id, ref report, is_current, indexes: (created_at, since) } =
+                instance;
             let condition = match &report.state {
                 _ if report.has_stopped => Condition::Stopped,
                 _ if !is_current => Condition::Unfinished,
@@ -230,21 +234,27 @@ impl Reports {
                 State::Pending => Condition::Unfinished,
                 State::Waiting(why) => Condition::Waiting(why.clone()),
             };
-            let version = self.versions.get(&report.reads);
+            let crashes = if self.runs(instance) {
+                let own = if is_current { report.crashes.into() } else { 0 };
+                own + crashed_at.iter().filter(|it| **it < created_at).count()
+            } else {
+                usize::from(last_start <= since)
+            };
             statuses.push(InstanceStatus {
                 id: id.clone(),
                 session: self.sessions.get(id).filter(|_| !report.has_stopped).cloned(),
                 condition,
-                reads: reads(instance),
-                has_started: report.has_started.map(|it| it && *is_current),
-                crashes: if *is_current { report.crashes.into() } else { 0 },
-                newest_key: version.map(|it| it.newest_key.clone()).unwrap_or_default(),
+                since,
+                registered_at: created_at,
+                reads_keys: instance.reads_any(keys),
+                has_started: report.has_started.map(|it| it && is_current),
+                crashes,
             });
         }
         statuses
     }
 
-    async fn version(&mut self, keys: &[What]) -> Result<Version, Failure> {
+    async fn version(&mut self, keys: &[What]) -> Result<String, Failure> {
         let keys: Vec<_> = keys.iter().filter(|it| it.path().is_some()).cloned().collect();
         let mut part = Part::default();
         for (what, answer) in self.reader.keys(&keys).await.map_err(Failure::Outage)?.1 {
@@ -253,12 +263,10 @@ impl Reports {
             let answer = answer.map_err(|it| Failure::Refusal(format!("{path:?}: {it}")))?;
             part.answers.insert(what, answer);
         }
-        let newest = part.answers.values().flat_map(Answer::keys).max_by_key(|it| it.1);
-        let newest = newest.map(|(key, index)| NewestKey { key: key.to_owned(), index });
-        Ok(Version { digest: part.version(&keys), newest_key: newest.unwrap_or_default() })
+        Ok(part.version(&keys))
     }
 }
 
-fn is_current(versions: &BTreeMap<Vec<What>, Version>, report: &Report) -> bool {
-    versions.get(&report.reads).is_some_and(|it| it.digest == report.seen)
+fn is_current(versions: &BTreeMap<Vec<What>, String>, report: &Report) -> bool {
+    versions.get(&report.reads) == Some(&report.seen)
 }

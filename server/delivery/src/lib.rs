@@ -22,8 +22,6 @@
 #![forbid(unsafe_code)]
 
 mod child;
-#[doc(hidden)]
-pub mod compat;
 mod copy;
 mod data;
 mod deliver;
@@ -51,9 +49,6 @@ mod template;
 mod turns;
 mod variables;
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use compat::verify;
 pub use process::{CONFIG_ERROR, run};
 pub use settings::{Connection, Kind, Settings, boolean};
 pub use template::SOCKADDR;

@@ -1,367 +1,321 @@
-//! Follows the instances of one application or service through a deployment.
+//! Counts the instances of one application or service that last on the keys.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_api::diagnosis::list;
 use tribune_base::duration;
 
-use super::{Policy, Soak, TIME_UP};
+use super::place::{Place, Stage};
+use super::{Condition, InstanceStatus, Policy, Subject, TIME_UP};
 
-/// What a deployment watches.
-#[derive(Clone, Debug)]
-pub enum Subject {
-    /// The instances that report under this name.
-    Application(String),
-    /// The instances of a service, by their health checks.
-    Service(String),
-}
-
-/// An instance at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct InstanceStatus {
-    /// Its name in messages.
-    pub id: String,
-    /// Tells this process from an earlier one with the same id. `None`: it has ended, or fails its health checks.
-    pub session: Option<String>,
-    /// How it fares with the current keys.
-    pub condition: Condition,
-    /// Which keys of the deployment concern it.
-    pub reads: Reads,
-    /// Whether it has begun to use the current keys. `None`: it does not say, so it may have.
-    pub has_started: Option<bool>,
-    /// How many processes with its id have just ended badly with the current keys.
-    pub crashes: usize,
-    /// The key that was written last, among those that it reads.
-    pub newest_key: NewestKey,
-}
-
-/// A key with the index of its last change. The default stands for none.
-#[derive(Clone, Debug, Default)]
-pub struct NewestKey {
-    /// Its name.
-    pub key: String,
-    /// Its `ModifyIndex`.
-    pub index: u64,
-}
-
-/// How an instance fares with the current keys.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub enum Condition {
-    /// It has passed its trial, or passes its health checks.
-    Well,
-    /// It has not seen the keys, or waits for its turn or for the end of its trial.
-    #[default]
-    Unfinished,
-    /// It cannot use them, for this reason.
-    Waiting(String),
-    /// It has failed with them.
-    Failed(String),
-    /// It has ended with a failure that followed no change, and another instance runs on the same keys.
-    Crashed(String),
-    /// Its health checks have not passed since this index.
-    Unhealthy(u64),
-    /// It was told to stop, or is in maintenance.
-    Stopped,
-}
-
-/// Which keys of a deployment an instance reads.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Reads {
-    /// None, so it does not count.
-    #[default]
-    Nothing,
-    /// Only keys that this run does not change.
-    Unchanged,
-    /// Keys that this run changes.
-    Changes,
-}
-
-/// Why a subject does not pass.
-#[derive(Debug)]
-pub(super) struct Fault {
-    pub(super) cause: String,
-    /// Whether the changes of this run may have caused it.
-    pub(super) is_of_changes: bool,
-}
-
-/// One subject. Its instances count if they read the changes, or in a run without changes any of the keys.
+/// One subject, with those of its instances that read the keys.
 #[derive(Debug)]
 pub(super) struct Group {
     subject: Subject,
     policy: Policy,
-    /// The ids of the instances before the write.
-    earlier: BTreeSet<String>,
-    /// Those of them that worked on the earlier keys.
-    worked: BTreeSet<String>,
-    /// All instances that have run since the deployment began, and whether each has begun to use its keys.
-    known: BTreeMap<String, bool>,
-    /// How many have to run.
-    wanted: usize,
-    /// The session of each instance that runs, by its id.
-    present: BTreeMap<String, String>,
-    /// Those that are not well, each with the reason if it gives one.
-    unfinished: BTreeMap<String, Option<String>>,
-    /// How many others run, and do not count.
+    /// The instances before the write, by their ids.
+    earlier: BTreeMap<String, Record>,
+    /// By the ids of their holders.
+    pub(super) places: BTreeMap<String, Place>,
+    /// How many instances are healthy, and read none of the keys that count.
     others: usize,
     /// How many instances of a service fail their checks.
     pub(super) unhealthy: usize,
-    /// The instances that are gone and not replaced, each with the time. The oldest is first.
-    missing: VecDeque<(String, Duration)>,
-    /// Whether an instance has gone after it had begun to use the keys. Its successors may die before they can say so.
-    has_lost_any: bool,
-    pub(super) soak: Soak,
-    has_soaked: bool,
     /// Why it has failed without a rollback. It is no longer watched then.
     pub(super) failure: Option<String>,
-    pub(super) warnings: Vec<String>,
+}
+
+/// How an instance has fared with the keys before the write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Record {
+    Worked,
+    /// It runs, and it is too early to say more.
+    Unproven,
+    Failed,
+    /// It is down, and says nothing about them.
+    Absent,
 }
 
 impl Group {
-    /// Takes the instances before the write.
-    pub(super) fn new(subject: Subject, statuses: &[InstanceStatus], policy: Policy) -> Self {
-        let mut group = Self {
-            subject,
-            policy,
-            earlier: BTreeSet::new(),
-            worked: BTreeSet::new(),
-            known: BTreeMap::new(),
-            wanted: 0,
-            present: BTreeMap::new(),
-            unfinished: BTreeMap::new(),
-            others: 0,
-            unhealthy: 0,
-            missing: VecDeque::new(),
-            has_lost_any: false,
-            soak: Soak::new(policy.timing.soak, policy.report_expiry),
-            has_soaked: false,
-            failure: None,
-            warnings: Vec::new(),
-        };
-        let counted: Vec<_> = statuses.iter().filter(|it| group.counts(it)).collect();
-        if counted.is_empty() && !statuses.is_empty() {
-            group.policy.instances_min = 0;
+    /// Takes the instances before the write. `may_idle`: it needs no instance if it has none, and the user names no number.
+    pub(super) fn new(
+        subject: Subject,
+        statuses: &[InstanceStatus],
+        mut policy: Policy,
+        may_idle: bool,
+    ) -> Self {
+        let counted: Vec<_> = statuses.iter().filter(|it| it.reads_keys).collect();
+        let running = counted.iter().filter(|it| it.session.is_some()).count();
+        // An instance that is newer than the keys and unhealthy may have replaced another, or be a dead registration.
+        let counts_newer = policy.instances_min.map_or(!policy.has_changes, |it| running < it);
+        let is_successor = |it: &InstanceStatus| policy.written_at < it.registered_at;
+        let failed = counted.iter().filter(|it| it.has_failed_since(policy.written_at));
+        let lost = failed.filter(|it| !is_successor(it)).count();
+        let successors = counted.iter().filter(|it| it.session.is_some() && is_successor(it));
+        let is_replaced = policy.has_changes || lost <= successors.count();
+        if is_replaced && policy.instances_min.is_some_and(|it| it <= running) {
+            // As many run as the user expects, so all others are dead registrations.
+            policy.written_at = u64::MAX;
         }
-        let is_failing = |it: &Condition| {
-            !matches!(it, Condition::Well | Condition::Unfinished | Condition::Stopped)
-        };
-        let is_any_failing = counted.iter().any(|it| is_failing(&it.condition));
-        let mut uncounted = Vec::new();
-        for InstanceStatus { id, session, condition, has_started, .. } in counted {
-            group.earlier.insert(id.clone());
-            if let Some(session) = session {
-                // An instance on trial has worked so far.
-                if *condition == Condition::Well || !is_any_failing {
-                    group.worked.insert(id.clone());
+        let others = statuses.iter().filter(|it| it.session.is_some()).count() - running;
+        let is_idle = if statuses.is_empty() { may_idle } else { counted.is_empty() };
+        policy.instances_min.get_or_insert_with(|| usize::from(!is_idle));
+
+        let (mut earlier, mut places) = (BTreeMap::new(), BTreeMap::new());
+        for status in counted {
+            let record = Record::of(status, &policy, counts_newer);
+            // The run that has written the keys may have been killed before it could roll them back.
+            let is_lost = record == Record::Failed
+                && status.condition == Condition::Unhealthy
+                && !policy.has_changes;
+            if status.session.is_some() || is_lost {
+                let mut place = Place::new(status, &policy, Duration::ZERO);
+                let is_settled = record == Record::Worked && status.since <= policy.settled_at;
+                if is_settled && status.crashes == 0 && !policy.has_changes {
+                    place.stage = Stage::Lasted;
                 }
-                // In a run with changes, the current keys are still the earlier ones.
-                let has_started = has_started.is_none_or(|it| it && !group.has_changes());
-                group.known.insert(id.clone(), has_started);
-                group.present.insert(id.clone(), session.clone());
-            } else if let Condition::Unhealthy(since) = condition {
-                // The run that has written the keys may have been killed before it could roll them back.
-                if policy.unchanged_since.is_some_and(|it| it < *since) {
-                    group.missing.push_back((id.clone(), Duration::ZERO));
-                } else {
-                    uncounted.push(id);
-                }
+                places.insert(status.id.clone(), place);
             }
+            earlier.insert(status.id.clone(), record);
         }
-        group.wanted = group.present.len() + group.missing.len();
-        let name = group.name();
-        group.warnings.extend(match &group.subject {
-            _ if !group.is_concerned() => None,
-            Subject::Application(_) if group.present.is_empty() => {
-                Some(format!("no instance runs with -report={name}, so this waits for one"))
-            }
-            Subject::Service(_) if group.present.is_empty() => Some(format!(
-                "no instance of the service {name} passes its checks, so this waits for one"
-            )),
-            _ if uncounted.is_empty() => None,
-            Subject::Application(_) | Subject::Service(_) => {
-                Some(format!("these are unhealthy already, and do not count: {}", list(&uncounted)))
-            }
-        });
-        group
+        Self { subject, policy, earlier, places, others, unhealthy: 0, failure: None }
     }
 
-    const fn has_changes(&self) -> bool {
-        self.policy.unchanged_since.is_none()
+    /// What the user should know before the write.
+    pub(super) fn warnings(&self, statuses: &[InstanceStatus]) -> Vec<String> {
+        if self.count(Place::runs) == 0 {
+            let lack = match &self.subject {
+                Subject::Application(name) => format!("runs with -report={name}"),
+                Subject::Service(name) => format!("of the service {name} passes its checks"),
+            };
+            return vec![format!("no instance {lack}, so this waits for one")];
+        }
+        let objection = self.objection().filter(|_| self.policy.has_changes);
+        let mut warnings =
+            Vec::from_iter(objection.map(|it| it + ", so its failure will not restore them"));
+        let unhealthy = statuses.iter().filter(|it| it.condition == Condition::Unhealthy);
+        let (lost, dead): (Vec<_>, Vec<_>) =
+            unhealthy.map(|it| &it.id).partition(|it| self.places.contains_key(*it));
+        if !dead.is_empty() {
+            warnings
+                .push(format!("these are unhealthy already, and do not count: {}", list(&dead)));
+        }
+        if !lost.is_empty() {
+            warnings.push(format!(
+                "these have failed since the keys were written: {}. Deregister dead ones, or give -instances if \
+                 they are newer than the keys or have successors",
+                list(&lost)
+            ));
+        }
+        warnings
     }
 
-    /// A template that fails may not reach the keys that it has read before.
-    fn counts(&self, status: &InstanceStatus) -> bool {
-        let least = if self.has_changes() { Reads::Changes } else { Reads::Unchanged };
-        least <= status.reads || self.known.contains_key(&status.id)
-    }
-
-    /// Whether the deployment waits for it.
-    pub(super) fn is_concerned(&self) -> bool {
-        self.policy.instances_min != 0 || !self.known.is_empty()
-    }
-
-    /// Takes the instances as they are now. Returns a fault that ends its verification.
+    /// Takes the instances as they are now. Returns why the verification fails.
     pub(super) fn update(
         &mut self,
         statuses: &[InstanceStatus],
         leader: &str,
         now: Duration,
-    ) -> Option<Fault> {
-        let before = std::mem::take(&mut self.present);
-        (self.unfinished, self.others, self.unhealthy) = (BTreeMap::new(), 0, 0);
-        let mut causes: Vec<_> = statuses.iter().filter_map(|it| self.add(it)).collect();
-        self.missing.retain(|it| !self.present.contains_key(&it.0));
-        for (id, session) in before {
-            if !self.present.contains_key(&id) {
-                let last_report = statuses.iter().find(|it| it.id == id);
-                self.on_gone(id, &session, last_report, now);
+        warnings: &mut Vec<String>,
+    ) -> Option<String> {
+        let mut counted = BTreeMap::new();
+        (self.others, self.unhealthy) = (0, 0);
+        for status @ InstanceStatus { id, condition, .. } in statuses {
+            // A template that fails may not reach the keys that it has read before.
+            let has_place = self.places.contains_key(id);
+            if !has_place && !status.reads_keys {
+                self.others += usize::from(*condition == Condition::Well);
+            } else if let (Condition::Failed(why), _) | (Condition::Crashed(why), true) =
+                (condition, has_place)
+            {
+                return Some(format!("{id} has failed: {why}"));
+            } else {
+                self.unhealthy += usize::from(status.condition == Condition::Unhealthy);
+                counted.insert(id, status);
             }
         }
-        self.replace(statuses, now);
+        for (id, place) in &mut self.places {
+            let has_run = place.runs();
+            place.update(counted.remove(id), now);
+            if has_run
+                && !place.runs()
+                && !place.is_extra
+                && !place.is_stopped()
+                && place.is_excused()
+            {
+                self.earlier.insert(id.clone(), Record::Failed);
+                warnings.push(format!(
+                    "{id} has ended before it tried the keys, or can no longer report. It does not count"
+                ));
+            }
+        }
+        self.places.retain(|_, it| !it.is_extra || it.runs() || it.is_stopped());
+        self.fill(counted.into_values().collect(), now);
 
-        let (grace, has_failed) = (self.policy.timing.grace, !causes.is_empty());
-        if let Some((id, _)) = self.missing.front().filter(|it| it.1 + grace <= now) {
-            causes.push(format!(
-                "{id} has been missing or unhealthy for {}",
-                duration::format(grace)
-            ));
+        // The soak begins when the change has reached all instances that are left from before.
+        let is_behind = |it: &Place| !it.is_extra && !it.has_lost_any && it.runs() && !it.is_well();
+        let is_spreading = self.places.values().any(is_behind);
+        for place in self.places.values_mut() {
+            if is_spreading { place.begin_again() } else { place.watch(leader, now) }
         }
-        let sessions: BTreeSet<_> = self.present.values().map(String::as_str).collect();
-        self.soak.check(&sessions);
-        if has_failed || self.obstacle().is_some() {
-            self.soak.reset();
-        } else {
-            self.has_soaked = self.soak.observe(sessions, leader, now);
-        }
-        let is_of_changes = self.has_changes() && (has_failed || self.has_lost_any);
-        causes.into_iter().next().map(|cause| Fault { cause, is_of_changes })
+        let grace = self.policy.grace;
+        let missing = self.places.values().filter(|it| it.is_missing());
+        let Place { holder, changed_at, .. } = missing.min_by_key(|it| it.changed_at)?;
+        let time = duration::format(grace);
+        (*changed_at + grace <= now)
+            .then(|| format!("{} has been missing or unhealthy for {time}", holder.id))
     }
 
-    /// A new instance replaces the one that has been missing longest, or one that was told to stop. Then it must be well.
-    fn replace(&mut self, statuses: &[InstanceStatus], now: Duration) {
-        let is_new = |id| self.known.contains_key(id) || !self.earlier.contains(id);
-        let unhealthy =
-            statuses.iter().filter(|it| matches!(it.condition, Condition::Unhealthy(_)));
-        let successors: Vec<_> = unhealthy.map(|it| &it.id).filter(|it| is_new(*it)).collect();
-        let usual = self.earlier.iter().filter(|it| self.known.contains_key(*it)).count();
-        self.wanted = self.wanted.max(usual.min(self.present.len() + successors.len()));
-        let lacking = self.wanted.saturating_sub(self.present.len());
-        self.missing.drain(..self.missing.len().saturating_sub(lacking));
-        for id in successors {
-            if self.missing.len() < lacking && self.missing.iter().all(|it| it.0 != *id) {
-                self.missing.push_back((id.clone(), now));
-                self.has_lost_any = true;
+    /// Gives the empty places to other instances, first those that must not stay empty, and of them the oldest.
+    fn fill(&mut self, placeless: Vec<&InstanceStatus>, now: Duration) {
+        let mut unhealthy = Vec::new();
+        for status in placeless {
+            let record = self.earlier.get(&status.id);
+            if status.session.is_some() {
+                let mut place = Place::new(status, &self.policy, now);
+                place.update(Some(status), now);
+                place.is_extra = !matches!(record, Some(Record::Failed | Record::Absent));
+                self.places.insert(status.id.clone(), place);
+            } else if status.condition == Condition::Unhealthy && record.is_none() {
+                unhealthy.push(status);
+            }
+        }
+        let (mut empty, mut spare) = (BTreeSet::new(), Vec::new());
+        for (id, place) in &self.places {
+            empty.extend(
+                (!place.runs()).then(|| (place.is_excused(), place.changed_at, id.clone())),
+            );
+            spare.extend((place.runs() && place.is_extra).then(|| place.holder.clone()));
+        }
+        for (is_excused, _, id) in empty {
+            // A successor that never becomes healthy must not pass for scaling in.
+            let successor = spare.pop().or_else(|| unhealthy.pop_if(|_| is_excused).cloned());
+            if let Some(successor) = successor
+                && let Some(mut place) = self.places.remove(&id)
+            {
+                place.update(Some(&successor), now);
+                self.places.insert(successor.id, place);
             }
         }
     }
 
-    /// Returns the failure of the instance.
-    fn add(&mut self, status: &InstanceStatus) -> Option<String> {
-        let InstanceStatus { id, session, condition, has_started, .. } = status;
-        if !self.counts(status) {
-            self.others += usize::from(session.is_some());
+    /// Whether the deployment waits for it.
+    pub(super) fn is_concerned(&self) -> bool {
+        !self.places.is_empty() || self.lacks(Place::runs)
+    }
+
+    /// Whether a rollback would change anything for it.
+    pub(super) fn is_affected(&self) -> bool {
+        !self.earlier.is_empty() || self.others == 0 && self.is_concerned()
+    }
+
+    fn count(&self, counts: fn(&Place) -> bool) -> usize {
+        self.places.values().filter(|it| counts(it)).count()
+    }
+
+    /// Whether it has fewer instances than it needs, if only these places count.
+    fn lacks(&self, counts: fn(&Place) -> bool) -> bool {
+        Some(self.count(counts) + self.others) < self.policy.instances_min
+    }
+
+    /// The places whose instances run, and have yet to last. An added one matters only if it is needed, or was refilled.
+    fn pending(&self) -> impl Iterator<Item = &Place> {
+        let lacks = self.lacks(|it| it.runs() && it.stage == Stage::Lasted);
+        self.places.values().filter(move |it| {
+            let is_needed = !it.is_extra || it.has_lost_any || lacks;
+            it.runs() && it.stage != Stage::Lasted && is_needed
+                || matches!(it.holder.condition, Condition::Waiting(_))
+        })
+    }
+
+    pub(super) fn is_soaking(&self) -> bool {
+        let is_complete = self.count(Place::is_missing) == 0 && !self.lacks(Place::runs);
+        is_complete && self.pending().all(|it| it.soak.since().is_some())
+    }
+
+    /// Only the grace shows whether an instance that was told to stop has a successor.
+    pub(super) fn has_passed(&self, now: Duration) -> bool {
+        let mut empty = self.places.values().filter(|it| !it.runs() && it.stage == Stage::Tried);
+        let may_return = empty.any(|it| now < it.changed_at + self.policy.grace);
+        self.is_soaking() && self.pending().next().is_none() && !may_return
+    }
+
+    /// Why it is too late, and whether instances have failed. A soak that has begun in time may end.
+    pub(super) fn lateness(&self, deadline: Duration, now: Duration) -> Option<(String, bool)> {
+        let is_in_time = |it: &Place| it.soak.since() <= Some(deadline);
+        if now <= deadline || self.is_soaking() && self.pending().all(is_in_time) {
             return None;
         }
-        let is_known = self.known.contains_key(id);
-        if session.is_some() || is_known {
-            *self.known.entry(id.clone()).or_default() |= has_started.unwrap_or(true);
-        }
-        if let Some(session) = session {
-            self.present.insert(id.clone(), session.clone());
-            if let Condition::Waiting(why) = condition {
-                self.unfinished.insert(id.clone(), Some(why.clone()));
-            } else if *condition != Condition::Well {
-                self.unfinished.insert(id.clone(), None);
-            }
-        }
-        self.unhealthy += usize::from(matches!(condition, Condition::Unhealthy(_)));
-        let (Condition::Failed(why) | Condition::Crashed(why)) = condition else { return None };
-        let is_earlier_crash = !is_known && matches!(condition, Condition::Crashed(_));
-        (!is_earlier_crash).then(|| format!("{id} has failed: {why}"))
-    }
-
-    fn on_gone(
-        &mut self,
-        id: String,
-        session: &str,
-        last_report: Option<&InstanceStatus>,
-        now: Duration,
-    ) {
-        let has_started = self.known[&id];
-        if last_report.is_some_and(|it| it.condition == Condition::Stopped) {
-            self.wanted = self.wanted.saturating_sub(1);
-            self.soak.release(session, self.policy.instances_min.max(1));
-        } else if !has_started && last_report.is_some() && self.earlier.remove(&id) {
-            // An instance reports before it uses new keys. So the earlier ones have ended it, and only its report was left.
-            self.wanted = self.wanted.saturating_sub(1);
-            self.worked.remove(&id);
-            self.warnings.push(format!(
-                "{id} has ended before it tried the keys, or can no longer report. It does not count"
-            ));
-        } else {
-            self.has_lost_any |= has_started;
-            self.missing.push_back((id, now));
-        }
-    }
-
-    /// Why the soak cannot begin.
-    fn obstacle(&self) -> Option<String> {
-        let (name, count, count_min) =
-            (self.name(), self.present.len() + self.others, self.policy.instances_min);
-        // The trial of an instance that starts during the soak does not hold that up.
-        let has_joined = |id| self.is_soaking() && !self.soak.counted.contains(&self.present[id]);
-        let is_waiting = self.unfinished.iter().any(|(id, why)| why.is_some() || !has_joined(id));
-        if is_waiting || !self.missing.is_empty() {
-            return Some(format!("not all instances of {name} run well on the keys"));
-        }
-        (count < count_min).then(|| format!("{name} has {count} of at least {count_min} instances"))
-    }
-
-    /// Its fault when the time is up.
-    pub(super) fn lateness(&self) -> Fault {
-        let cause = self.obstacle().unwrap_or_else(|| "instances keep ending".to_owned());
-        // A supervisor may have stopped each instance for what the keys do to it.
-        let has_lost_all = self.present.is_empty() && self.known.values().any(|it| *it);
-        let is_of_changes = self.has_changes()
-            && (self.has_lost_any || has_lost_all || !self.unfinished.is_empty());
-        Fault { cause: format!("{TIME_UP}: {cause}"), is_of_changes }
+        let (name, count) = (self.name(), self.count(Place::runs) + self.others);
+        let cause = match self.policy.instances_min.filter(|it| count < *it) {
+            Some(count_min) => format!("{name} has {count} of at least {count_min} instances"),
+            None => format!("not all instances of {name} last on the keys"),
+        };
+        // They may also have been too few from the start, and an outage restarts the soak.
+        let has_failed = self.count(Place::is_missing) != 0
+            || self.pending().any(|it| it.has_lost_any || !it.is_well())
+            || self.lacks(Place::runs)
+                && self.count(|it| !it.runs() && it.stage != Stage::Untried) != 0;
+        Some((format!("{TIME_UP}: {cause}"), has_failed))
     }
 
     /// Why the earlier keys are no better.
     pub(super) fn objection(&self) -> Option<String> {
-        self.worked
-            .is_empty()
-            .then(|| format!("no instance of {} worked on the earlier keys", self.name()))
-    }
-
-    pub(super) const fn is_soaking(&self) -> bool {
-        self.soak.since().is_some()
-    }
-
-    pub(super) const fn has_soaked(&self) -> bool {
-        self.is_soaking() && self.has_soaked
+        let count = |record| self.earlier.values().filter(|it| **it == record).count();
+        let (worked, name) = (count(Record::Worked), self.name());
+        if worked + count(Record::Unproven) == 0 {
+            return Some(format!("no instance of {name} worked on the earlier keys"));
+        }
+        (worked < count(Record::Failed))
+            .then(|| format!("most instances of {name} have failed on the earlier keys"))
     }
 
     pub(super) fn progress(&self) -> String {
-        let total = self.wanted.max(self.present.len() + self.unhealthy);
+        let total = self.count(Place::runs) + self.unhealthy.max(self.count(Place::is_missing));
         let word = match self.subject {
             Subject::Application(_) => "applied",
             Subject::Service(_) => "passing",
         };
-        let mut text = format!("{}: {} of {total} {word}", self.name(), self.finished());
-        if let Some((id, Some(why))) = self.unfinished.iter().find(|it| it.1.is_some()) {
-            text += &format!("; {id} waits: {why}");
+        let text = format!("{}: {} of {total} {word}", self.name(), self.count(Place::is_well));
+        for Place { holder, .. } in self.places.values() {
+            if let Condition::Waiting(why) = &holder.condition {
+                return format!("{text}; {} waits: {why}", holder.id);
+            }
         }
         text
     }
 
-    /// How many instances are healthy.
-    pub(super) fn finished(&self) -> usize {
-        self.present.len() - self.unfinished.len()
+    /// Grows when an instance becomes healthy, and when a rolling replacement reaches a place.
+    pub(super) fn steps(&self) -> usize {
+        self.count(Place::is_well) + 2 * self.count(|it| it.has_lost_any && !it.is_extra)
     }
 
     pub(super) fn name(&self) -> &str {
         let (Subject::Application(name) | Subject::Service(name)) = &self.subject;
         name
+    }
+}
+
+impl Record {
+    fn of(status: &InstanceStatus, policy: &Policy, counts_newer: bool) -> Self {
+        let InstanceStatus { condition, crashes, since, session, .. } = status;
+        let has_failed = match *condition {
+            Condition::Well if *crashes == 0 || *since <= policy.settled_at => return Self::Worked,
+            Condition::Well => 1 < *crashes,
+            Condition::Unfinished => session.is_some() && *crashes != 0,
+            Condition::Waiting(_) | Condition::Failed(_) => true,
+            Condition::Crashed(_) => *crashes != 0 && policy.settled_at < *since,
+            Condition::Unhealthy => {
+                status.has_failed_since(policy.written_at)
+                    && (status.registered_at < policy.written_at || counts_newer)
+            }
+            Condition::Stopped => false,
+        };
+        match (has_failed, session) {
+            (true, _) => Self::Failed,
+            (false, Some(_)) => Self::Unproven,
+            (false, None) => Self::Absent,
+        }
     }
 }

@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use tribune_base::rng::Rng;
 
-use super::{
-    Condition, Deployment, Exemptions, Folder, InstanceStatus, Observation, Policy, Subject,
-    Timing, Verdict,
-};
+use super::place::{Place, Stage::Lasted};
+use super::{Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Subject, Verdict};
 use crate::rollout::model::require;
-use instances::{Instances, TTL};
+use instances::{Instances, TTL, index};
 use surroundings::Surroundings;
 
 /// A mistake in the use of the machine, which the invariants must find.
@@ -30,7 +28,12 @@ enum Bug {
     RefusesWithoutInstances,
     WeighsEarlierCrashes,
     ReportsNoStop,
-    IgnoresAgeOfKeys,
+    IgnoresAgeOfInstances,
+    IgnoresSuccessors,
+    ExcusesOldKeys,
+    WaitsForDeadRegistrations,
+    WeighsDeadRegistrations,
+    TrustsOneSurvivor,
 }
 
 /// The values of the two keys.
@@ -40,6 +43,8 @@ type Directory = [u64; 2];
 const FATAL: u64 = 1;
 /// With this one, the whole container is killed after a while.
 const LETHAL: u64 = 2;
+/// With this one, the program hangs, and a liveness probe stops it, if there is one.
+const HANGING: u64 = 3;
 /// No earlier pipeline has used these values.
 const CORRECTION: Directory = [6, 7];
 
@@ -133,7 +138,7 @@ impl World {
     }
 
     fn statuses(&self, pipeline: &Pipeline) -> Vec<InstanceStatus> {
-        self.instances.statuses(pipeline.has_changes(), pipeline.began_at)
+        self.instances.statuses(pipeline.began_at)
     }
 
     /// The application with these instances, and what else the pipeline watches.
@@ -162,24 +167,31 @@ impl World {
             return Stage::Exited(1);
         }
         let has_expiry = pipeline.verifies && self.bug != Some(Bug::TrustsReports);
-        let policy = Policy {
-            timing: Timing { soak: pipeline.soak, grace: 2 * TTL, timeout: 6 * TTL },
+        let (has_changes, now) = (pipeline.has_changes(), self.instances.now);
+        let mut policy = Policy {
+            soak: pipeline.soak,
+            grace: 2 * TTL,
+            timeout: 6 * TTL,
             report_expiry: if has_expiry { TTL } else { Duration::ZERO },
-            instances_min: 1,
-            unchanged_since: (!pipeline.has_changes()).then_some(0),
+            instances_min: None,
+            has_changes,
+            written_at: index(self.written_at),
+            settled_at: now.checked_sub(pipeline.soak + TTL).map_or(0, index),
         };
-        let mut before = self.subjects(pipeline, statuses);
-        if self.bug == Some(Bug::WeighsEarlierCrashes) {
-            for status in before.iter_mut().flat_map(|it| &mut it.1).filter(|it| it.crashes != 0) {
-                status.condition = Condition::Crashed(String::new());
+        match (self.bug, has_changes) {
+            (Some(Bug::WeighsEarlierCrashes), true) | (Some(Bug::IgnoresAgeOfInstances), false) => {
+                policy.settled_at = 0;
             }
+            (Some(Bug::ExcusesOldKeys), false) if self.written_at + OLD <= now => {
+                policy.written_at = u64::MAX;
+            }
+            (Some(Bug::TrustsOneSurvivor), true) => policy.written_at = u64::MAX,
+            (Some(Bug::WaitsForDeadRegistrations), false)
+            | (Some(Bug::WeighsDeadRegistrations), true) => policy.written_at = 1,
+            _ => {}
         }
-        let age = self.instances.now - self.written_at;
-        let has_old_keys =
-            !pipeline.has_changes() && OLD <= age && self.bug != Some(Bug::IgnoresAgeOfKeys);
-        let exemptions = Exemptions { allows_idle: true, has_old_keys };
-        Deployment::with_exemptions(policy, exemptions, before)
-            .map_or(Stage::Exited(1), Stage::Begun)
+        let before = self.subjects(pipeline, statuses);
+        Stage::Begun(Deployment::new(policy, before))
     }
 
     fn write(&mut self, pipeline: &mut Pipeline, mut deployment: Deployment) -> Stage {
@@ -209,13 +221,20 @@ impl World {
             self.keys.map(|it| it.0) == pipeline.directory,
             "0: the folder equals the directory",
         )?;
-        require(
-            !pipeline.verifies
-                || !pipeline.has_changes()
-                    && OLD <= pipeline.began_at - self.written_at.min(pipeline.began_at)
-                || self.instances.have_lived(&deployment.groups[0].soak.counted, pipeline.soak),
-            "0: the counted instances were alive together after their trials",
-        )?;
+        // A run without changes believes old reports, and a successor need not repeat what was shown in its place.
+        let is_old = self.written_at + pipeline.soak + TTL <= pipeline.began_at;
+        if pipeline.verifies && (pipeline.has_changes() || !is_old) {
+            let places = deployment.groups[0].places.values().filter(|it| it.stage == Lasted);
+            let lasted: Vec<_> = places.filter(|it| it.runs()).collect();
+            let has_lived = |it: &&Place| {
+                it.has_lost_any && self.instances.has_stopped_any()
+                    || self.instances.has_lived(it.holder.session.as_ref().unwrap(), pipeline.soak)
+            };
+            require(
+                !lasted.is_empty() && lasted.iter().all(has_lived),
+                "0: the counted instances were alive for the soak after their trials",
+            )?;
+        }
         Ok(Stage::Exited(0))
     }
 
@@ -281,9 +300,13 @@ impl World {
 
     /// One pipeline without further faults. Instances that are down return only after its write.
     fn run_alone(&mut self, directory: Directory) -> Result<u8, &'static str> {
-        let mut pipeline = self.pipeline(directory, true);
+        let pipeline = self.pipeline(directory, true);
+        self.finish(pipeline, true)
+    }
+
+    fn finish(&mut self, mut pipeline: Pipeline, restarts: bool) -> Result<u8, &'static str> {
         for _ in 0..5_000 {
-            self.instances.restarts = matches!(pipeline.stage, Stage::Watching(..));
+            self.instances.restarts = restarts && matches!(pipeline.stage, Stage::Watching(..));
             self.instances.step(&mut self.rng, false)?;
             self.advance(&mut pipeline)?;
             if let Stage::Exited(code) = pipeline.stage {
@@ -291,6 +314,40 @@ impl World {
             }
         }
         Err("a deployment ends")
+    }
+
+    fn wait(&mut self, time: Duration) -> Result<(), &'static str> {
+        let end = self.instances.now + time;
+        while self.instances.now < end {
+            self.instances.step(&mut self.rng, false)?;
+        }
+        Ok(())
+    }
+
+    /// A job writes a value that kills all instances but one, and does not verify it.
+    fn run_after_killed_job(
+        &mut self,
+        bad: Directory,
+        good: Directory,
+    ) -> Result<(), &'static str> {
+        let count = self.instances.spare_one();
+        self.surroundings.watch_service();
+        let killed = self.pipeline(bad, false);
+        self.finish(killed, false)?;
+        self.wait(OLD / 2)?;
+        for _ in 0..3 {
+            let repeated = self.pipeline(bad, true);
+            require(
+                self.finish(repeated, false)? == u8::from(1 < count),
+                "the same state gives the same verdict",
+            )?;
+            self.wait(OLD / 2)?;
+        }
+        let correction = Pipeline { is_cancelled: true, ..self.pipeline(good, true) };
+        require(
+            self.finish(correction, false)? == 1 || count < 3,
+            "keys that most have failed on are not restored",
+        )
     }
 }
 
@@ -324,9 +381,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
     world.instances.stops_left = world.rng.below(4);
     require(world.run_alone(good)? == 0, "a good change passes beside ordinary life")?;
     world.instances.stops_left = 0;
-    while world.instances.now < world.written_at + OLD {
-        world.instances.step(&mut world.rng, false)?;
-    }
+    world.wait(OLD)?;
     let began_at = world.instances.now;
     require(
         world.run_alone(good)? == 0 && world.instances.now - began_at < TTL / 3,
@@ -334,8 +389,17 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
     )?;
 
     world.instances.lifetime_max = Duration::from_millis(500 * world.rng.below(2));
-    let bad = [good[0], if world.rng.chance(1, 2) { FATAL } else { LETHAL }];
-    require(world.run_alone(bad)? == 2, "a bad change of good keys is rolled back")
+    let value = [FATAL, LETHAL, HANGING][world.rng.below(3) as usize];
+    if value == LETHAL && world.rng.chance(1, 2) {
+        return world.run_after_killed_job([good[0], value], good);
+    }
+    world.instances.has_probe = true;
+    if value == HANGING && 1 < world.instances.running_count() && world.rng.chance(1, 2) {
+        world.instances.spare_one();
+    }
+    let is_cancelled = world.rng.chance(1, 4);
+    let bad = Pipeline { is_cancelled, ..world.pipeline([good[0], value], true) };
+    require(world.finish(bad, true)? == 2, "a bad change of good keys is rolled back")
 }
 
 #[test]
@@ -359,7 +423,12 @@ fn the_model_finds_each_planted_bug() {
         (Bug::RefusesWithoutInstances, "a correction passes"),
         (Bug::WeighsEarlierCrashes, "is rolled back"),
         (Bug::ReportsNoStop, "only a failure of these keys"),
-        (Bug::IgnoresAgeOfKeys, "is quick"),
+        (Bug::IgnoresSuccessors, "is rolled back"),
+        (Bug::IgnoresAgeOfInstances, "is quick"),
+        (Bug::ExcusesOldKeys, "the same verdict"),
+        (Bug::WaitsForDeadRegistrations, "is quick"),
+        (Bug::WeighsDeadRegistrations, "is rolled back"),
+        (Bug::TrustsOneSurvivor, "are not restored"),
     ] {
         let is_found = |seed| run(seed, Some(bug)).is_err_and(|it| it.contains(invariant));
         assert!((0..500).any(is_found), "{bug:?}");

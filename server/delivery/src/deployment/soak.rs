@@ -12,7 +12,7 @@ pub struct Soak {
     /// Since when all instances have been well.
     since: Option<Duration>,
     /// The sessions of those that were there then.
-    pub(super) counted: BTreeSet<String>,
+    counted: BTreeSet<String>,
     leader: String,
     /// A new leader gives each session its whole TTL again.
     leader_since: Duration,
@@ -33,7 +33,9 @@ impl Soak {
 
     /// All instances are healthy, and have these sessions. Returns whether the soak is over.
     pub fn observe(&mut self, sessions: BTreeSet<&str>, leader: &str, now: Duration) -> bool {
-        self.check(&sessions);
+        if self.counted.iter().any(|it| !sessions.contains(it.as_str())) {
+            self.reset();
+        }
         if self.since.is_none() {
             self.counted = sessions.into_iter().map(str::to_owned).collect();
         }
@@ -42,20 +44,6 @@ impl Soak {
         }
         let end = *self.since.get_or_insert(now) + self.time;
         end.max(self.leader_since) + self.report_expiry <= now
-    }
-
-    /// Begins again if a counted instance lacks among these sessions.
-    pub(super) fn check(&mut self, sessions: &BTreeSet<&str>) {
-        if self.counted.iter().any(|it| !sessions.contains(it.as_str())) {
-            self.reset();
-        }
-    }
-
-    /// The instance with this session was told to stop. The soak goes on while `count_min` others prove it.
-    pub(super) fn release(&mut self, session: &str, count_min: usize) {
-        if self.counted.remove(session) && self.counted.len() < count_min {
-            self.reset();
-        }
     }
 
     /// An instance is not well, or the instances are unknown.

@@ -1,15 +1,13 @@
 use std::time::Duration;
 
-use super::{
-    Condition, Deployment, Exemptions, Folder, InstanceStatus, NewestKey, Observation, Policy,
-    Reads, Subject, Timing,
-};
+use super::{Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Subject};
 use crate::report::Failure;
 
 /// A letter is an instance that is well, and a capital one that is on trial. The sign after it says something else:
-/// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `-` it is unhealthy,
-/// `*` a predecessor has crashed, `+` it reads a key with a high index, `$` it was told to stop, `=` it reads no changed key.
-fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
+/// `.` it has not begun to use the keys, `~` nor does it run, `!` it has failed, `*` a predecessor has crashed,
+/// `^` it has long been so, `$` it was told to stop, `=` it reads no changed key, `+` it is newer than the keys.
+/// An unhealthy one has failed before the earlier keys (`-`), or since (`#`), or is newer than they are (`%`).
+fn statuses(word: &str) -> Vec<InstanceStatus> {
     let mut statuses = Vec::<InstanceStatus>::new();
     for sign in word.chars() {
         match (sign, statuses.last_mut()) {
@@ -18,11 +16,16 @@ fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
                 it.session.take_if(|_| sign == '~');
             }
             ('!', Some(it)) => it.condition = Condition::Failed("fatal".into()),
-            ('-', Some(it)) => (it.condition, it.session) = (Condition::Unhealthy(9), None),
+            ('-' | '#' | '%', Some(it)) => {
+                it.registered_at = if sign == '%' { RECENT } else { OLD };
+                (it.condition, it.session) = (Condition::Unhealthy, None);
+                it.since = if sign == '-' { OLD } else { RECENT };
+            }
+            ('+', Some(it)) => it.registered_at = RECENT,
+            ('^', Some(it)) => it.since = OLD,
             ('$', Some(it)) => (it.condition, it.session) = (Condition::Stopped, None),
-            ('=', Some(it)) => it.reads = Reads::Unchanged,
+            ('=', Some(it)) => it.reads_keys = false,
             ('*', Some(it)) => it.crashes += 1,
-            ('+', Some(it)) => it.newest_key = NewestKey { key: "common/x".into(), index: 9 },
             ('_', _) => {}
             _ => statuses.push(InstanceStatus {
                 id: sign.to_lowercase().to_string(),
@@ -32,7 +35,8 @@ fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
                 } else {
                     Condition::Well
                 },
-                reads,
+                since: RECENT,
+                reads_keys: true,
                 has_started: Some(true),
                 ..InstanceStatus::default()
             }),
@@ -42,146 +46,194 @@ fn statuses(word: &str, reads: Reads) -> Vec<InstanceStatus> {
 }
 
 /// The first word has the instances before the write, and each further one those of a second. `?` is an outage.
-/// A slash separates the instances of two applications.
-fn verdict(words: &str, unchanged_since: Option<u64>) -> String {
+/// A slash separates the instances of two applications. The words after a bar are repeated, or else the last one.
+fn verdict(words: &str, has_changes: bool, instances_min: Option<usize>) -> String {
     let [soak, report_expiry, grace, timeout] = [1, 1, 3, 5].map(Duration::from_secs);
-    let timing = Timing { soak, grace, timeout };
-    let policy = Policy { timing, report_expiry, instances_min: 1, unchanged_since };
-    let reads = if unchanged_since.is_some() { Reads::Unchanged } else { Reads::Changes };
-    let exemptions = Exemptions { allows_idle: true, has_old_keys: unchanged_since == Some(OLD) };
+    let policy = Policy {
+        soak,
+        grace,
+        timeout,
+        report_expiry,
+        instances_min,
+        has_changes,
+        written_at: OLD + 1,
+        settled_at: OLD + 1,
+    };
     let (before, after) = words.split_once(' ').unwrap();
     let names = if before.contains('/') { vec!["north", "south"] } else { vec!["shop"] };
     let subjects = names.into_iter().map(|it| Subject::Application(it.into()));
-    let groups = |word: &str| word.split('/').map(|it| statuses(it, reads)).collect::<Vec<_>>();
-    let mut deployment =
-        Deployment::with_exemptions(policy, exemptions, subjects.zip(groups(before)).collect())
-            .unwrap();
-    let mut verdict = None;
-    for (word, now) in after.split(' ').zip((0..).map(Duration::from_secs)) {
-        assert_eq!(verdict, None, "{words}");
-        verdict = if word == "?" {
+    let groups = |word: &str| word.split('/').map(statuses).collect::<Vec<_>>();
+    let mut deployment = Deployment::new(policy, subjects.zip(groups(before)).collect());
+    let (once, repeated) =
+        after.split_once('|').unwrap_or_else(|| (after, after.rsplit(' ').next().unwrap()));
+    let words = once.split_whitespace().chain(repeated.split_whitespace().cycle());
+    for (word, now) in words.zip((0..100).map(Duration::from_secs)) {
+        let verdict = if word == "?" {
             deployment.on_error(&Failure::Outage("outage".into()), now)
         } else {
             let (groups, folder) = (groups(word), Some(Folder::default()));
             deployment.observe(&Observation { groups, leader: String::new(), folder }, now)
         };
+        if let Some(verdict) = verdict {
+            return format!("{now:?} {verdict:?}");
+        }
     }
-    format!("{verdict:?}")
+    String::new()
 }
 
-/// As `unchanged_since`: the keys have long been in use.
 const OLD: u64 = 1;
+const RECENT: u64 = 9;
+
+#[track_caller]
+fn expect(has_changes: bool, instances_min: Option<usize>, cases: &[(&str, &str)]) {
+    let verdicts = cases.iter().map(|it| (it, verdict(it.0, has_changes, instances_min)));
+    let wrong: Vec<_> = verdicts.filter(|(case, verdict)| !verdict.contains(case.1)).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
 
 #[test]
 fn a_verdict_follows_the_instances() {
-    for (words, want) in [
-        ("abc ABC aBC abC abc abc abc", "Passed"),
-        ("abc Bc aC Ab abc abc abc", "Passed"),
-        ("abc ABC bc cd def def def", "Passed"),
-        ("abc abc abc ? abc abc abc", "Passed"),
-        ("abc ABC bc c b bc", "RollBack(\"a has been missing"),
-        ("abc ABC A!BC", "RollBack(\"a has failed: fatal"),
-        ("abc aBC aBC aBC aBC aBC aBC aBC aBC", "RollBack(\"the time is up"),
-        ("abc abc ab abc ab abc ab abc ab", "RollBack(\"the time is up"),
-        ("a a b c d e f g h", "RollBack(\"the time is up: instances keep ending"),
-        ("a A A+!", "RollBack(\"a has failed: fatal"),
-        ("a+ A+ A+!", "RollBack"),
-        ("abc ? ? ? ? ? ? ?", "Unverified(\"the time is up: outage"),
-    ] {
-        let verdict = verdict(words, None);
-        assert!(verdict.contains(want), "{words}: {verdict}");
-    }
+    let cases = [
+        ("abc ABC aBC abC abc", "5s Passed"),
+        ("abc Bc aC Ab abc", "5s Passed"),
+        ("abc ABC bc cd def", "5s Passed"),
+        ("abc abc abc ? abc", "5s Passed"),
+        ("abc ABC bc c b bc", "4s RollBack(\"a has been missing"),
+        ("abc ABC A!BC", "1s RollBack(\"a has failed: fatal"),
+        ("abc aBC", "7s RollBack(\"the time is up"),
+        ("abc | abc ab", "RollBack(\"the time is up"),
+        ("a | a b c", "RollBack(\"the time is up: not all instances of shop last"),
+        ("a A A!", "RollBack(\"a has failed: fatal"),
+        ("abc ?", "6s Unverified(\"the time is up: outage"),
+        ("a a ? ? ? ? ? a ? a", "Unverified(\"the time is up"),
+    ];
+    expect(true, None, &cases);
 }
 
 #[test]
-fn what_the_earlier_keys_have_caused_does_not_count_against_a_correction() {
-    for (words, want) in [
-        ("abc a.b.C a~b~c c c", "Passed"),
-        ("_ _ _ A a a a", "Passed"),
-        ("ab-c- ab-c- ab-c- ab-c-", "Passed"),
-        ("_ _ _ _ _ _ _ _ _", "Unverified(\"the time is up: shop has 0 of at least 1"),
+fn the_earlier_keys_are_restored_unless_most_instances_have_failed_on_them() {
+    let cases = [
+        ("abc a.b.C a~b~c", "3s Passed"),
+        ("_ _ _ A a", "5s Passed"),
+        ("_ _", "7s Unverified(\"the time is up: shop has 0 of at least 1"),
         ("_ A!", "but no instance of shop worked on the earlier keys"),
-        ("a!B A!B", "but no instance of shop worked"),
-        ("abc a~b~C C!", "RollBack"),
-        ("ab a~b~C C!", "but no instance of shop worked"),
+        ("a!B A!B", "but most instances of shop have failed"),
+        ("abc a~b~C C!", "but most instances of shop have failed"),
+        ("abc a~BC B!C", "RollBack"),
         ("a!bc AB!C", "RollBack"),
-        ("a** A!", "RollBack"),
-        ("ab-c-d- A!b-c-d-", "RollBack"),
-        ("a* A!", "RollBack"),
         ("A A!", "RollBack"),
-        // Its last report is unknown.
-        ("ab a.b b b b b", "Unverified(\"a has been missing"),
-    ] {
-        let verdict = verdict(words, None);
-        assert!(verdict.contains(want), "{words}: {verdict}");
-    }
-}
-
-#[test]
-fn a_run_without_changes_counts_what_has_failed_since_the_keys_were_written() {
-    let late = verdict("ab- ab- ab- ab- ab-", Some(8));
-    assert!(late.contains("Unverified(\"b has been missing or unhealthy"), "{late}");
-    assert_eq!(verdict("ab- ab- ab- ab-", Some(9)), "Some(Passed { unhealthy: 1 })");
-    assert!(verdict("ab ab a a a a", Some(9)).contains("Unverified(\"b has been missing"));
+        // Crashes.
+        ("a**b**C* abc ab!c", "but no instance of shop worked"),
+        ("a*b*C* abc ab!c", "but most instances of shop have failed"),
+        ("a*****bc A!BC", "RollBack"),
+        ("a**^ A!", "RollBack"),
+        ("a* A!", "RollBack"),
+        // Services.
+        ("ab-c- ab-c-", "2s Passed { unhealthy: 2 }"),
+        ("ab-c-d- a#b-c-d-", "RollBack"),
+        ("ab%c%d% a#b%c%d%", "RollBack"),
+        ("abc# a#bc#", "RollBack"),
+        ("ab#c# a#b#c#", "but most instances of shop have failed"),
+        ("ab#c# a#b#c# a#b#c# abc", "Passed"),
+        ("ab#c# abc# ab#c#", "Unverified(\"b has been missing"),
+    ];
+    expect(true, None, &cases);
 }
 
 #[test]
 fn an_application_that_was_broken_before_does_not_decide_about_the_others() {
-    for (words, want) in [
+    let cases = [
         ("n/s! N!/s!", "RollBack(\"north: n has failed"),
         ("n/s! N/s! N/s! N!/s!", "RollBack(\"north: n has failed"),
-        (
-            "n/s! N/s! n/s! n/s! n/s!",
-            "Unverified(\"south: s has failed: fatal, but no instance of south",
-        ),
+        ("n/s! N/s! n/s!", "3s Unverified(\"south: s has failed: fatal, but no instance of south"),
         ("n/_ N!/_", "RollBack(\"north: n has failed"),
         ("n!/s! N!/s!", "; south: s has failed: fatal, but no instance of south"),
-        ("n/s! N/S n/s n/s n/s", "Passed"),
+        ("n/s! N/S n/s", "Passed"),
         ("n/s N/S N/S!", "RollBack(\"south: s has failed"),
-    ] {
-        let verdict = verdict(words, None);
-        assert!(verdict.contains(want), "{words}: {verdict}");
-    }
+        ("_/s= _/s=", "Unverified(\"north: the time is up"),
+        ("n/s= n/s= n/_", "2s Passed"),
+        ("n/s= n/s= n/s!=", "2s Passed"),
+        ("n/_ n/_", "2s Passed"),
+    ];
+    expect(true, None, &cases);
 }
 
 #[test]
-fn ordinary_life_fails_no_good_change_and_hides_no_bad_one() {
-    for (words, want) in [
-        ("abc abc a$bc a$bc", "Passed"),
-        ("abc a$BC a$bc a$bc a$bc", "Passed"),
-        ("ab ab abC abcD", "Passed"),
-        ("ab ab a$bC a$b$cD cd cd cd", "Passed"),
-        ("a a a$ a$ a$ a$ a$ a$ a$", "RollBack(\"the time is up: shop has 0 of at least 1"),
-        ("abc abc a$bc a-bc a-bc a-bc a-bc", "RollBack(\"a has been missing"),
-        ("abc abc a$bc a$bcd- a$bcd- a$bcd- a$bcd-", "RollBack(\"d has been missing"),
-        ("abc abc a$bc a-bc abc abc abc", "Passed"),
-        ("abcd- abcd- a$bcd- a$bcd-", "Passed"),
-        ("ab ab abc- abc-", "Passed"),
-        ("a a A+ A+!", "RollBack"),
-        ("a a a+ a+!", "RollBack"),
-        ("_/s= _/s= _/s= _/s= _/s= _/s= _/s= _/s= _/s=", "Unverified(\"north: the time is up"),
+fn scaling_and_replacements_fail_no_good_change() {
+    let cases = [
+        ("abc abc a$bc", "4s Passed"),
+        ("abc a$BC a$bc", "3s Passed"),
+        ("ab ab abC abcD", "2s Passed"),
+        ("ab ab abc#", "2s Passed"),
+        ("ab | abc abc#", "2s Passed"),
+        ("ab abc bc", "Passed"),
+        ("ab ab a$bC a$b$cD cd", "5s Passed"),
+        ("abc abc a$bc a#bc abc", "5s Passed"),
+        ("abcd- abcd- a$bcd-", "Passed"),
+        // A replacement that takes longer than the timeout.
+        ("ab aB a$B B BC BC BC b$C C CD CD CD cd", "Passed"),
+        // Some instance is always new.
+        ("abcd abcd a$bcde b$cdef c$defg d$efgh e$fghi f$ghij g$hijk", "4s Passed"),
+    ];
+    expect(true, None, &cases);
+}
+
+#[test]
+fn a_signal_hides_no_bad_change() {
+    let cases = [
+        ("abc | ABC abc a$b$c$", "RollBack(\"the time is up"),
+        ("abc | ABc abc abc a$b$c", "RollBack(\"the time is up: not all instances of shop last"),
+        ("abc abc | a$bc a$bc Abc abc", "RollBack(\"the time is up"),
+        ("a a a$", "RollBack(\"the time is up: shop has 0 of at least 1"),
+        ("abc abc a$bc a#bc", "5s RollBack(\"a has been missing"),
+        ("abc abc a$bc a$bcd%", "5s RollBack(\"d has been missing"),
         ("ab a$b$C a$b$C!", "RollBack"),
-        ("ab a$bC bc b b b b", "RollBack(\"c has been missing"),
+        ("ab a$bC bc b", "RollBack(\"c has been missing"),
         ("ab ab abC abC!", "RollBack"),
-        ("n/s= n/s= n/_ n/_", "Passed"),
-        ("n/s= n/s= n/s!= n/s!=", "Passed"),
-        ("n/_ n/_ n/_ n/_", "Passed"),
-        ("n/_ n/_ n/S!", "None"),
-    ] {
-        let verdict = verdict(words, None);
-        assert!(verdict.contains(want), "{words}: {verdict}");
-    }
+    ];
+    expect(true, None, &cases);
 }
 
 #[test]
-fn a_run_without_changes_passes_at_once_if_all_are_well_on_old_keys() {
-    for (words, want) in [
-        ("ab- ab-", "Passed"),
-        ("a/_ a/_", "Passed"),
-        ("aB aB ab ab", "None"),
-        ("ab! ab!", "Unverified"),
-    ] {
-        let verdict = verdict(words, Some(OLD));
-        assert!(verdict.contains(want), "{words}: {verdict}");
-    }
+fn a_run_without_changes_is_quick_and_counts_what_has_failed_since_the_keys_were_written() {
+    let cases = [
+        ("a^b- a^b-", "0ns Passed { unhealthy: 1 }"),
+        ("a^/_ a^/_", "0ns Passed"),
+        ("a^b a^b", "2s Passed"),
+        ("a^* a^*", "2s Passed"),
+        ("a^b! a^b!", "Unverified"),
+        ("a^b#c# a^b#c#", "3s Unverified(\"b has been missing or unhealthy"),
+        ("a^b%c% a^b%c%", "3s Unverified(\"b has been missing or unhealthy"),
+        ("a^b# a^b# a^b", "Passed"),
+        ("ab ab a", "Unverified(\"b has been missing"),
+        ("a | aB ab$", "Unverified(\"the time is up"),
+    ];
+    expect(false, None, &cases);
+}
+
+#[test]
+fn the_number_of_instances_holds_for_each_name() {
+    let with_changes = [
+        ("s= s=", "Unverified(\"the time is up: shop has 1 of at least 2"),
+        ("no/s= no/s=", "Unverified(\"south: the time is up: south has 1 of at least 2"),
+        ("no/s=t= no/s=t= no/s=", "south has 1 of at least 2"),
+        ("no/s=t= no/s=t=", "2s Passed"),
+        ("a a", "Unverified(\"the time is up: shop has 1 of at least 2"),
+        ("a A!", "RollBack"),
+        ("a a a a aB ab", "6s Passed"),
+        ("abc abc a$bc", "Passed"),
+        ("abc abc bc", "RollBack"),
+        ("ab ab a$b", "RollBack(\"the time is up: shop has 1 of at least 2"),
+        ("ab%c% a#b%c%", "but most instances of shop have failed"),
+        ("abc#d#e# a#bc#d#e#", "RollBack"),
+    ];
+    expect(true, Some(2), &with_changes);
+    let without = [
+        ("a^b^c% a^b^c%", "0ns Passed"),
+        ("a^b^c# a^b^c#", "Unverified"),
+        ("a^b^+c# a^b^+c#", "0ns Passed"),
+        ("a^b^+c#d# a^b^+c#d#", "Unverified"),
+        ("a^ a^", "has 1 of at least 2"),
+    ];
+    expect(false, Some(2), &without);
 }

@@ -129,7 +129,8 @@ impl Apply {
         terminal: &mut Terminal<'_>,
     ) -> Result<(), Failure> {
         let Plan { mut changes, mut unchanged, mut adoptions, .. } = plan;
-        let written_at = unchanged.values().copied().max().unwrap_or_default();
+        let replaced = changes.iter().filter_map(|it| Some(it.old.as_ref()?.index));
+        let written_at = unchanged.values().copied().chain(replaced).max().unwrap_or_default();
         let mut writer = Writer::new(api, folder, true);
         if let Err(error) = writer.write(&mut adoptions).await {
             terminal.note(format!(

@@ -140,7 +140,9 @@ impl Delete {
 
 /// Whether the key is known not to exist. It is the first one with its prefix, so no value needs to be read.
 fn lacks(client: &Client, key: &str) -> bool {
-    let Ok(reply) = client.get(&path(key), &[("keys", ""), ("limit", "1")]) else { return false };
+    let Some(reply) = client.get_for_hint(&path(key), &[("keys", ""), ("limit", "1")]) else {
+        return false;
+    };
     reply.status == 404
         || reply.json::<Vec<String>>().is_ok_and(|it| it.first().is_none_or(|it| it != key))
 }

@@ -82,8 +82,8 @@ fn read(client: &Client, key: &str, query: &[(&str, &str)]) -> Result<Reply, Req
 /// The folder with this name, if it has keys.
 fn filled_folder(client: &Client, name: &str) -> Option<String> {
     let folder = format!("{}/", name.trim_end_matches('/'));
-    let reply = client.get(&path(&folder), &[("keys", ""), ("limit", "1")]);
-    reply.is_ok_and(|it| it.status == 200).then_some(folder)
+    let reply = client.get_for_hint(&path(&folder), &[("keys", ""), ("limit", "1")]);
+    reply.is_some_and(|it| it.status == 200).then_some(folder)
 }
 
 /// The folder with this name, as a prefix. An empty segment often comes from a variable that is not set.

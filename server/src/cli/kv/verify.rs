@@ -14,10 +14,9 @@ use tribune_client::follow::BlockingQuery;
 use tribune_client::rows::{Rows, Update};
 use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_delivery::deployment::{
-    Condition, Deployment, Exemptions, Folder, InstanceStatus, Observation, Policy, Reads, Subject,
-    Timing, Verdict,
+    Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Subject, Verdict,
 };
-use tribune_delivery::report::{self, Failure, Instance, Reports};
+use tribune_delivery::report::{self, Failure, Reports};
 use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
 
 use super::change::Change;
@@ -57,9 +56,8 @@ pub(super) struct Watch {
 /// Reads the instances.
 struct Observer {
     api: ApiClient,
-    /// The keys of the directory.
-    all_keys: BTreeSet<String>,
-    changed_keys: BTreeSet<String>,
+    /// The changed keys, or else all of the directory.
+    keys: BTreeSet<String>,
     applications: Vec<Reports>,
     services: Vec<Service>,
 }
@@ -68,8 +66,6 @@ struct Service {
     rows: Rows,
     /// By their ids.
     statuses: BTreeMap<String, InstanceStatus>,
-    /// The newest index of the keys that have their values already.
-    written_at: u64,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -88,21 +84,25 @@ impl Options {
         self.verify.is_empty() && self.service.is_empty()
     }
 
-    fn policy(&self, unchanged_since: Option<u64>) -> Policy {
+    fn policy(&self, has_changes: bool, written_at: u64) -> Policy {
         let usual = Duration::from_mins(u64::from(!self.service.is_empty()));
         let soak = self.soak.unwrap_or(usual);
         Policy {
-            timing: Timing { soak, grace: self.grace, timeout: self.timeout },
+            soak,
+            grace: self.grace,
+            timeout: self.timeout,
             report_expiry: if self.verify.is_empty() { Duration::ZERO } else { report::EXPIRY },
-            instances_min: self.instances.unwrap_or(1),
-            unchanged_since,
+            instances_min: self.instances,
+            has_changes,
+            written_at,
+            settled_at: 0,
         }
     }
 }
 
 impl Watch {
     /// Reads the instances before the write. From here on, a signal ends the verification instead of the process.
-    /// `written_at` is the newest index of the keys that have their values already.
+    /// `written_at` is the newest index of the directory's keys.
     pub(super) async fn begin(
         options: &Options,
         api: &ApiClient,
@@ -112,34 +112,34 @@ impl Watch {
         written_at: u64,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, String> {
-        let service = |it: &String| Service {
-            rows: Rows::health(api, it),
-            statuses: BTreeMap::new(),
-            written_at,
-        };
+        let service =
+            |it: &String| Service { rows: Rows::health(api, it), statuses: BTreeMap::new() };
+        let changed_keys = changes.iter().map(|it| it.key.clone()).collect();
         let mut observer = Observer {
             api: api.clone(),
-            all_keys,
-            changed_keys: changes.iter().map(|it| it.key.clone()).collect(),
+            keys: if changes.is_empty() { all_keys.clone() } else { changed_keys },
             applications: options.verify.iter().map(|it| Reports::new(api, it)).collect(),
             services: options.service.iter().map(service).collect(),
         };
         let groups = observer.groups(true).await.map_err(|it| it.to_string())?;
+        let reported: Vec<_> =
+            observer.applications.iter().map(|it| it.statuses(&all_keys)).collect();
+        if !reported.iter().flatten().any(|it| it.reads_keys)
+            && let Some(n) = reported.iter().position(|it| it.iter().any(|it| it.session.is_some()))
+        {
+            let name = &options.verify[n];
+            return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
+        }
         let applications = options.verify.iter().cloned().map(Subject::Application);
         let subjects = applications.chain(options.service.iter().cloned().map(Subject::Service));
-        let unchanged_since = match changes {
-            [] => Some(last_change(api, folder).await.map_err(|it| it.to_string())?),
-            _ => None,
-        };
-        let policy = options.policy(unchanged_since);
-        let duration = policy.timing.soak + policy.report_expiry;
-        let mut exemptions =
-            Exemptions { allows_idle: options.instances.is_none(), has_old_keys: false };
-        if let Some(index) = unchanged_since {
-            exemptions.has_old_keys = age_of(api, index).await.is_some_and(|it| duration <= it);
-        }
-        let deployment =
-            Deployment::with_exemptions(policy, exemptions, subjects.zip(groups).collect())?;
+        let mut policy = options.policy(!changes.is_empty(), written_at);
+        // The time since a deletion counts too.
+        let floor = if changes.is_empty() { last_change(api, folder).await } else { Ok(0) };
+        let floor = floor.map_err(|it| it.to_string())?;
+        let indexes = groups.iter().flatten().map(|it| it.since.max(floor)).collect();
+        policy.settled_at =
+            newest_older_than(api, indexes, policy.soak + policy.report_expiry).await;
+        let deployment = Deployment::new(policy, subjects.zip(groups).collect());
         let signals = (!options.is_off()).then(|| Signals::new([])).transpose();
         let signals = signals.map_err(|it| format!("cannot handle signals: {it}"))?;
         let mut watch = Self { deployment, observer, signals };
@@ -190,7 +190,7 @@ impl Watch {
     }
 
     fn warn(&mut self, terminal: &mut Terminal<'_>) {
-        for warning in self.deployment.take_warnings() {
+        for warning in self.deployment.warnings.drain(..) {
             terminal.note(format!("Warning: {}", tribune_client::text::one_line(&warning)));
         }
     }
@@ -202,13 +202,21 @@ async fn last_change(api: &ApiClient, folder: &str) -> Result<u64, Failure> {
     Ok(listing.map_err(|it| reading("the keys", it.into()))?.index.unwrap_or_default())
 }
 
-/// How long ago the servers have committed this index, by the clock of this machine. Earlier releases do not say.
-async fn age_of(api: &ApiClient, index: u64) -> Option<Duration> {
-    let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
-    let answer: Value = reply.and_then(|it| it.json()).ok()?;
-    let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;
-    // The servers note the time once a second.
-    Some(Duration::from_millis(tribune_io::clock::wall().0.saturating_sub(time.0 + 1_000)))
+/// The newest of these indexes that has this age by the clock of this machine, or 0. Earlier releases do not say.
+async fn newest_older_than(api: &ApiClient, indexes: BTreeSet<u64>, age: Duration) -> u64 {
+    let age_of = async |index| {
+        let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
+        let answer: Value = reply.and_then(|it| it.json()).ok()?;
+        let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;
+        // The servers note the time once a second.
+        Some(Duration::from_millis(tribune_io::clock::wall().0.saturating_sub(time.0 + 1_000)))
+    };
+    let (mut newest, mut rest) = (0, &Vec::from_iter(indexes)[..]);
+    while let (older, &[middle, ref newer @ ..]) = rest.split_at(rest.len() / 2) {
+        let is_old = Some(age) <= age_of(middle).await;
+        (newest, rest) = if is_old { (middle, newer) } else { (newest, older) };
+    }
+    newest
 }
 
 async fn interruption(signals: Option<&mut Signals>) {
@@ -231,25 +239,13 @@ impl Observer {
 
     /// The applications, and then the services.
     async fn groups(&mut self, is_whole: bool) -> Result<Vec<Vec<InstanceStatus>>, Failure> {
-        let Self { all_keys, changed_keys, applications, services, .. } = self;
-        let reads = |instance: &Instance| {
-            if instance.reads_any(changed_keys) {
-                Reads::Changes
-            } else if instance.reads_any(all_keys) {
-                Reads::Unchanged
-            } else {
-                Reads::Nothing
-            }
-        };
         let mut groups = Vec::new();
-        for reports in applications {
+        for reports in &mut self.applications {
             reports.update(is_whole).await.map_err(|it| reading("the instances", it))?;
-            groups.push(reports.statuses(reads));
+            groups.push(reports.statuses(&self.keys));
         }
-        // A service does not say which keys it reads.
-        let reads = if changed_keys.is_empty() { Reads::Unchanged } else { Reads::Changes };
-        for service in services {
-            service.update(is_whole, reads).await.map_err(|it| reading("the instances", it))?;
+        for service in &mut self.services {
+            service.update(is_whole).await.map_err(|it| reading("the instances", it))?;
             groups.push(service.statuses.values().cloned().collect());
         }
         Ok(groups)
@@ -262,7 +258,7 @@ impl Observer {
 }
 
 impl Service {
-    async fn update(&mut self, is_whole: bool, reads: Reads) -> Result<(), Failure> {
+    async fn update(&mut self, is_whole: bool) -> Result<(), Failure> {
         let Update::<Value> { is_whole, changes } = self.rows.next(is_whole).await?;
         if is_whole {
             self.statuses.retain(|_, it| it.condition == Condition::Stopped);
@@ -271,7 +267,8 @@ impl Service {
             let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
                 .map(|it| it.as_str().unwrap_or_default())
                 .join(" on ");
-            let failing = items(&row["Checks"]).iter().filter(|it| it["Status"] != "passing");
+            let checks = items(&row["Checks"]);
+            let failing = checks.iter().filter(|it| it["Status"] != "passing");
             let has = |is_it: fn(&str) -> bool| {
                 failing.clone().any(|it| it["CheckID"].as_str().is_some_and(is_it))
             };
@@ -282,21 +279,22 @@ impl Service {
                 self.statuses.remove(&id);
                 continue;
             }
-            // A check that is newer than the keys has not passed before them.
-            let failed_at = |it: &Value| match it["CreateIndex"].as_u64() {
-                Some(created) if self.written_at < created => 0,
-                Some(_) | None => it["ModifyIndex"].as_u64().unwrap_or(u64::MAX),
-            };
-            let since = failing.map(failed_at).max();
+            let index = |it: &Value| it["ModifyIndex"].as_u64().unwrap_or(u64::MAX);
+            let failed_at = failing.map(index).max();
+            let registered_at = row["Service"]["CreateIndex"].as_u64().unwrap_or_default();
             let status = InstanceStatus {
                 id: id.clone(),
-                session: since.is_none().then(|| id.clone()),
-                condition: if is_drained {
-                    Condition::Stopped
-                } else {
-                    since.map_or(Condition::Well, Condition::Unhealthy)
+                session: failed_at.is_none().then(|| id.clone()),
+                condition: match failed_at {
+                    _ if is_drained => Condition::Stopped,
+                    Some(_) => Condition::Unhealthy,
+                    None => Condition::Well,
                 },
-                reads,
+                since: failed_at
+                    .unwrap_or_else(|| checks.iter().map(index).fold(registered_at, u64::max)),
+                registered_at,
+                // A service does not say which keys it reads.
+                reads_keys: true,
                 ..InstanceStatus::default()
             };
             self.statuses.insert(id, status);

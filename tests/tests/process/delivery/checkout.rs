@@ -165,4 +165,7 @@ fn keys_that_an_exclusion_spares_are_named_and_toml_may_have_placeholders() {
     assert!(log.contains("-exclude keeps these from being pruned: app/app/debug"), "{log}");
     shop.place.write("d/job.toml", "# See ${HOME}.\nsize = \n");
     apply().ends(1, "Error! d/job.toml: Not TOML");
+    shop.place.write("d/job.toml", "url = \"db://${HOST}\"\nsize = ${BATCH}\npool = 1O\n");
+    apply().ends(1, "Error! d/job.toml: Not TOML: line 3");
+    assert_eq!(shop.get("app/job.toml"), "size = ${BATCH}\n");
 }

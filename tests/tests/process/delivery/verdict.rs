@@ -1,5 +1,8 @@
 //! The exit code of `tribune kv apply` after sequences of faults, at the client agent of a secure datacenter.
 
+use std::thread;
+use std::time::Duration;
+
 use tribune_tests::agent::eventually;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::delivery::{Running, Workplace};
@@ -147,25 +150,96 @@ fn a_correction_is_written_while_no_instance_runs() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn earlier_crashes_do_not_prevent_a_rollback() {
+fn earlier_crashes_prevent_a_rollback_only_until_the_instance_has_lasted() {
     let shop = Shop::start();
     shop.place.write("run", "until [ -e crash ]; do sleep 0.1; done; rm crash; exit 3");
-    for ids in [[1, 1, 1], [2, 3, 4]] {
-        shop.deploy(&format!("1{}", ids[0]), "").ends(0, "written");
-        let start = |id| {
-            let running =
-                instance(&shop.place, &shop.all.client, id, "-min-healthy-time=1s", "sh run");
-            expect_states(&shop.all.client, "applied", 1);
-            running
-        };
+    let start = |id| {
+        let running = instance(&shop.place, &shop.all.client, id, "-min-healthy-time=1s", "sh run");
+        expect_states(&shop.all.client, "applied", 1);
+        running
+    };
+    for (ids, has_lasted) in [([1, 1, 1], false), ([2, 3, 4], false), ([5, 6, 6], true)] {
+        let earlier = format!("1{}", ids[0]);
+        shop.deploy(&earlier, "").ends(0, "written");
         for id in &ids[..2] {
             let running = start(*id);
             shop.place.write("crash", "");
             running.ends(3, "");
         }
         let _running = start(ids[2]);
-        shop.deploy("bad", "-verify=shop").ends(2, "The changes are rolled back");
-        assert_eq!(shop.get("shop/pool"), format!("1{}", ids[0]));
+        if has_lasted {
+            thread::sleep(Duration::from_secs(20));
+            shop.deploy("bad", "-verify=shop").ends(2, "The changes are rolled back");
+            assert_eq!(shop.get("shop/pool"), earlier);
+        } else {
+            // Each crash is more recent than this soak, also on a slow machine.
+            let correction = shop.deploy("20", "-verify=shop -soak=1m");
+            correction.expect("its failure will not restore them");
+            correction.expect("1 of 1 applied");
+            shop.place.write("crash", "");
+            correction.ends(1, "not rolled back");
+            assert_eq!(shop.get("shop/pool"), "20");
+        }
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_replacement_undoes_no_good_value_and_a_liveness_probe_hides_no_bad_one() {
+    let shop = Shop::start();
+    let mut instances = shop.start_instances("");
+    let mut replace = |n: usize, id| {
+        instances[n].signal("TERM");
+        instances[n].wait();
+        instances[n] =
+            instance(&shop.place, &shop.all.client, id, "-min-healthy-time=1s", "sh run");
+        expect_states(&shop.all.client, "applied", 3);
+    };
+    let good = shop.deploy("20", "-verify=shop -instances=3 -timeout=10s");
+    good.expect("3 of 3 applied");
+    (0..3).for_each(|n| replace(n, 4 + n as u8));
+    good.ends(0, "Success!");
+
+    let mut bad = shop.deploy("30", "-verify=shop -timeout=10s");
+    bad.expect("3 of 3 applied");
+    eventually("it ends", || {
+        replace(0, 4);
+        replace(1, 5);
+        bad.has_ended()
+    });
+    bad.ends(2, "not all instances of shop last");
+    assert_eq!(shop.get("shop/pool"), "20");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_number_of_instances_holds_for_a_name_that_reads_no_changed_key() {
+    let shop = Shop::start();
+    shop.place.write("in", "{{ key `shop/host` }}");
+    let _running = shop.run("template -report=shop -min-healthy-time=0s -template=in:out");
+    expect_states(&shop.all.client, "applied", 1);
+    let short = shop.deploy("20", "-verify=shop -instances=3 -timeout=1s");
+    short.ends(1, "not rolled back: the time is up: shop has 1 of at least 3 instances");
+    shop.deploy("30", "-verify=shop -timeout=1s").ends(0, "no instance reads the keys that change");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_correction_stays_if_most_instances_have_failed_before_it() {
+    let shop = Shop::start();
+    for (pool, is_interrupted) in [("20", false), ("30", true)] {
+        (1..=3).for_each(|id| shop.set_health(id, "passing"));
+        shop.deploy("bad", "").ends(0, "written");
+        (1..=2).for_each(|id| shop.set_health(id, "critical"));
+        let correction = shop.deploy(pool, "-service=web -grace=1s");
+        correction.expect("watching");
+        if is_interrupted {
+            correction.signal("INT");
+        } else {
+            shop.set_health(3, "critical");
+        }
+        correction.ends(1, "but most instances of web have failed on the earlier keys");
+        assert_eq!(shop.get("shop/pool"), pool);
     }
 }
 
@@ -244,7 +318,18 @@ fn a_killed_deployment_that_runs_again_finds_the_unhealthy_instances() {
     shop.set_health(1, "critical");
     shop.set_health(2, "critical");
     early.ends(1, "has been missing or unhealthy");
-    shop.deploy("20", "-service=web -grace=1s").ends(1, "web: 1 of 3 passing");
+    let repeat =
+        || shop.deploy("20", "-service=web -soak=1s -grace=3s").ends(1, "web: 1 of 3 passing");
+    repeat();
+    repeat();
+    shop.all.client.put("/v1/kv/shop/other", "1");
+    repeat();
+    for id in 1..=2 {
+        let old = format!(r#"{{"Node":"m","ServiceID":"web{id}"}}"#);
+        shop.all.client.put("/v1/catalog/deregister", old);
+        shop.set_health(id + 3, "critical");
+    }
+    repeat();
 
     // They were unhealthy before these keys, so neither run counts them.
     for _ in 0..2 {
@@ -304,7 +389,7 @@ fn a_good_change_passes_while_instances_stop_and_start() {
     first.signal("TERM");
     south.signal("KILL");
     deployment.expect("2 of 2 applied");
-    let _new = instance(&shop.place, &shop.all.client, 4, "-min-healthy-time=1h", "sleep 600");
+    let _new = instance(&shop.place, &shop.all.client, 4, "-min-healthy-time=1s", "sleep 600");
     second.signal("INT");
     deployment.ends(0, "Success!");
     assert_eq!(shop.get("shop/pool"), "20");
@@ -312,21 +397,25 @@ fn a_good_change_passes_while_instances_stop_and_start() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_run_without_changes_does_not_watch_old_keys_or_count_a_dead_registration() {
+fn a_run_without_changes_does_not_watch_instances_that_have_lasted() {
     let shop = Shop::start();
     shop.set_health(1, "passing");
     shop.set_health(2, "passing");
-    shop.deploy("20", "-service=web -soak=3s").ends(0, "watching");
     shop.set_health(3, "critical");
+    shop.deploy("20", "-service=web -soak=3s").ends(0, "watching");
     shop.deploy("20", "-service=web -soak=1m -grace=0s").expect("2 of 3 passing; watching");
-    shop.set_health(2, "critical");
-    eventually("the keys are old", || {
+    eventually("they have lasted", || {
         let mut run = shop.deploy("20", "-service=web -soak=3s -grace=0s");
         run.wait() == Some(0) && !run.log().contains("watching")
     });
+    // Only the number tells a dead registration from a successor that fails.
+    shop.set_health(4, "critical");
+    shop.deploy("20", "-service=web -soak=3s -grace=0s").ends(1, "web4 on m");
+    let log = shop.deploy("20", "-service=web -soak=3s -grace=0s -instances=2").ends(0, "Success!");
+    assert!(!log.contains("watching"), "{log}");
     shop.all.client.put("/v1/kv/shop/extra", "1");
     shop.deploy("20", "-prune").ends(0, "1 to delete");
-    shop.deploy("20", "-service=web -soak=3s").ends(0, "watching");
+    shop.deploy("20", "-service=web -soak=3s -instances=2").ends(0, "watching");
 }
 
 #[test]

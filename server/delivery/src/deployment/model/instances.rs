@@ -5,14 +5,20 @@ use std::time::Duration;
 
 use tribune_base::rng::Rng;
 
-use super::{Bug, Directory, FATAL, LETHAL};
-use crate::deployment::{Condition, InstanceStatus, Reads};
+use super::surroundings::status;
+use super::{Bug, Directory, FATAL, HANGING, LETHAL};
+use crate::deployment::{Condition, InstanceStatus};
 use crate::progress::State;
 use crate::rollout::Need;
 use crate::rollout::model::{Fleet, STEP};
 
 /// That of a report's session.
 pub(super) const TTL: Duration = Duration::from_secs(3);
+
+/// The index of a write at this time.
+pub(super) fn index(time: Duration) -> u64 {
+    2 + time.as_millis() as u64
+}
 
 pub(super) struct Instances {
     bug: Option<Bug>,
@@ -24,6 +30,10 @@ pub(super) struct Instances {
     pub(super) stops_left: u64,
     /// How long a supervisor can survive a lethal value.
     pub(super) lifetime_max: Duration,
+    /// Whether a program that hangs is stopped, and started again.
+    pub(super) has_probe: bool,
+    /// The instance that survives lethal and hanging values.
+    spared: Option<usize>,
     /// The keys of each version.
     versions: Vec<Directory>,
     /// The position in `processes` for each instance of the fleet.
@@ -41,6 +51,7 @@ struct Process {
     id: String,
     /// When it first ran each version after a trial.
     passed_at: BTreeMap<usize, Duration>,
+    started_at: Duration,
     dies_at: Option<Duration>,
     died_at: Option<Duration>,
     /// Whether it was told to stop.
@@ -55,6 +66,7 @@ struct Report {
     seen: usize,
     condition: Condition,
     has_started: bool,
+    written_at: Duration,
     /// From then on, only a reader that has followed the changes knows it.
     expires_at: Duration,
 }
@@ -71,6 +83,8 @@ impl Instances {
             restarts: true,
             stops_left: 0,
             lifetime_max: TTL,
+            has_probe: false,
+            spared: None,
             versions: vec![[0, 0]],
             current: (0..count).collect(),
             processes: (0..count).map(process).collect(),
@@ -94,11 +108,22 @@ impl Instances {
         self.fleet.now += STEP;
         for n in 0..self.current.len() {
             if self.process(n).dies_at.is_some_and(|it| it <= self.now) {
-                self.kill(n, rng);
+                if self.has_probe
+                    && self.running(n).is_some_and(|it| self.versions[it].contains(&HANGING))
+                {
+                    self.stop(n);
+                } else {
+                    self.kill(n, rng);
+                }
             }
+            let is_overdue =
+                self.has_probe && self.process(n).died_at.is_some_and(|it| it + TTL < self.now);
             if self.process(n).died_at.is_none() {
                 self.act(n, rng)?;
-            } else if self.restarts && !self.process(n).is_scaled_in && rng.chance(1, 20) {
+            } else if self.restarts
+                && !self.process(n).is_scaled_in
+                && (is_overdue || rng.chance(1, 20))
+            {
                 self.restart(n, rng);
             }
         }
@@ -140,9 +165,13 @@ impl Instances {
             process.passed_at.entry(version).or_insert(self.now);
         }
         if instance.program != program {
-            let steps = rng.below(1 + (self.lifetime_max.as_millis() / STEP.as_millis()) as u64);
-            let is_lethal = keys.contains(&LETHAL) && instance.program.is_some();
-            process.dies_at = is_lethal.then(|| self.now + STEP * steps as u32);
+            let hangs = self.has_probe && keys.contains(&HANGING);
+            let lifetime_max = if hangs { TTL } else { self.lifetime_max };
+            let steps = rng.below(1 + (lifetime_max.as_millis() / STEP.as_millis()) as u64);
+            let ends = (hangs || keys.contains(&LETHAL))
+                && instance.program.is_some()
+                && self.spared != Some(n);
+            process.dies_at = ends.then(|| self.now + STEP * steps as u32);
         }
         if running != Some(version) && self.bug != Some(Bug::StartsBeforeReporting) {
             self.report(n);
@@ -177,7 +206,11 @@ impl Instances {
             }
         }
         let (has_started, expires_at) = (running == Some(seen), Duration::MAX);
-        self.reports.insert(id, Report { holder, seen, condition, has_started, expires_at });
+        let is_same =
+            |it: &&Report| (it.holder, it.seen, &it.condition) == (holder, seen, &condition);
+        let written_at = self.reports.get(&id).filter(is_same).map_or(self.now, |it| it.written_at);
+        self.reports
+            .insert(id, Report { holder, seen, condition, has_started, written_at, expires_at });
     }
 
     /// The program has failed, and the supervisor leaves its report behind.
@@ -210,26 +243,50 @@ impl Instances {
             return;
         }
         let n = running[rng.below(running.len() as u64) as usize];
-        let (failed, now, says_so) =
-            (self.failed.clone(), self.now, self.bug != Some(Bug::ReportsNoStop));
-        let report = self.end(n).expect("it holds its report");
-        report.expires_at = now;
-        if says_so {
-            report.condition = Condition::Stopped;
-        }
-        let process = &mut self.processes[self.current[n]];
-        (process.has_stopped, process.is_scaled_in) = (true, rng.chance(1, 2));
+        let failed = self.failed.clone();
+        self.stop(n);
+        self.processes[self.current[n]].is_scaled_in = rng.chance(1, 2);
         (self.failed, self.stops_left) = (failed, self.stops_left - 1);
     }
 
-    /// What the checks of a service say about each id. An instance is drained before it stops.
-    pub(super) fn health(&self) -> BTreeMap<String, Condition> {
+    /// An instance gets SIGTERM.
+    fn stop(&mut self, n: usize) {
+        let (now, says_so) = (self.now, self.bug != Some(Bug::ReportsNoStop));
+        if let Some(report) = self.end(n) {
+            report.expires_at = now;
+            if says_so {
+                report.condition = Condition::Stopped;
+            }
+        }
+        self.processes[self.current[n]].has_stopped = true;
+    }
+
+    pub(super) fn has_stopped_any(&self) -> bool {
+        self.processes.iter().any(|it| it.has_stopped)
+    }
+
+    pub(super) fn running_count(&self) -> usize {
+        self.processes.iter().filter(|it| it.died_at.is_none()).count()
+    }
+
+    /// Lets one instance survive the bad values. Returns how many run.
+    pub(super) fn spare_one(&mut self) -> usize {
+        self.spared = (0..self.current.len()).find(|n| self.process(*n).died_at.is_none());
+        self.running_count()
+    }
+
+    /// What the checks of a service say about each id, and since when. An instance is drained before it stops.
+    pub(super) fn health(&self) -> BTreeMap<String, InstanceStatus> {
         let condition = |it: &Process| match it.died_at {
-            Some(_) if it.has_stopped => Condition::Stopped,
-            Some(_) => Condition::Unhealthy(1),
-            None => Condition::Well,
+            Some(at) if it.has_stopped => (Condition::Stopped, index(at)),
+            Some(at) => (Condition::Unhealthy, index(at)),
+            None => (Condition::Well, index(it.started_at)),
         };
-        self.processes.iter().map(|it| (it.id.clone(), condition(it))).collect()
+        let status = |it: &Process| InstanceStatus {
+            registered_at: index(it.started_at),
+            ..status(&it.id, condition(it))
+        };
+        self.processes.iter().map(|it| (it.id.clone(), status(it))).collect()
     }
 
     pub(super) fn kill_all(&mut self, rng: &mut Rng) {
@@ -256,7 +313,7 @@ impl Instances {
         let copy = self.fleet.instances[n].copy.filter(|_| is_same);
         self.fleet.instances[n] = self.fleet.spawn(n, copy);
         self.current[n] = self.processes.len();
-        self.processes.push(Process { id, ..Process::default() });
+        self.processes.push(Process { id, started_at: self.now, ..Process::default() });
     }
 
     fn elect(&mut self) {
@@ -271,11 +328,22 @@ impl Instances {
     }
 
     /// What a pipeline reads that has followed the reports since `began_at`.
-    pub(super) fn statuses(&self, has_changes: bool, began_at: Duration) -> Vec<InstanceStatus> {
+    pub(super) fn statuses(&self, began_at: Duration) -> Vec<InstanceStatus> {
         let mut statuses = Vec::new();
         for (id, report) in self.reports.iter().filter(|it| began_at < it.1.expires_at) {
             let (is_current, exists) =
                 (report.seen == self.version(), self.now < report.expires_at);
+            let is_successor =
+                report.holder.is_some_and(|it| began_at < self.processes[it].started_at);
+            if self.bug == Some(Bug::IgnoresSuccessors) && self.has_probe && is_successor {
+                statuses.push(InstanceStatus {
+                    id: id.clone(),
+                    condition: Condition::Stopped,
+                    reads_keys: true,
+                    ..InstanceStatus::default()
+                });
+                continue;
+            }
             statuses.push(InstanceStatus {
                 id: id.clone(),
                 session: report.holder.filter(|_| exists).map(|it| it.to_string()),
@@ -284,7 +352,8 @@ impl Instances {
                 } else {
                     Condition::Unfinished
                 },
-                reads: if has_changes { Reads::Changes } else { Reads::Unchanged },
+                since: index(report.written_at),
+                reads_keys: true,
                 has_started: Some(is_current && report.has_started),
                 ..InstanceStatus::default()
             });
@@ -292,16 +361,11 @@ impl Instances {
         statuses
     }
 
-    /// Whether the processes with these sessions have all run the current keys for `soak`, together and after their trials.
-    pub(super) fn have_lived(&self, sessions: &BTreeSet<String>, soak: Duration) -> bool {
-        let (mut from, mut until) = (Duration::ZERO, self.now);
-        for session in sessions {
-            let process = &self.processes[session.parse::<usize>().unwrap()];
-            let Some(passed_at) = process.passed_at.get(&self.version()) else { return false };
-            from = from.max(*passed_at);
-            until = until.min(process.died_at.unwrap_or(until));
-        }
-        !sessions.is_empty() && from + soak <= until
+    /// Whether the process with this session has run the current keys for `soak` after its trial.
+    pub(super) fn has_lived(&self, session: &str, soak: Duration) -> bool {
+        let process = &self.processes[session.parse::<usize>().unwrap()];
+        let passed_at = process.passed_at.get(&self.version());
+        passed_at.is_some_and(|it| *it + soak <= process.died_at.unwrap_or(self.now))
     }
 
     pub(super) fn has_failed(&self, version: usize) -> bool {

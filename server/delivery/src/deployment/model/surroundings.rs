@@ -3,14 +3,12 @@
 use tribune_base::rng::Rng;
 
 use super::instances::Instances;
-use crate::deployment::{Condition, InstanceStatus, NewestKey, Reads, Subject};
+use crate::deployment::{Condition, InstanceStatus, Subject};
 
 #[derive(Debug, Default)]
 pub(super) struct Surroundings {
     /// How often each instance has crashed before, for other reasons.
     crashes: usize,
-    /// Whether another writer keeps changing a key outside the directory.
-    has_other_writer: bool,
     /// The dead registrations of the application's service, if that is watched too.
     dead_registrations: Option<u64>,
     /// Whether a service without instances is watched.
@@ -23,11 +21,14 @@ impl Surroundings {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
             crashes: rng.below(5) as usize,
-            has_other_writer: rng.chance(1, 2),
             dead_registrations: rng.chance(1, 2).then(|| rng.below(8)),
             has_idle_service: rng.chance(1, 2),
             has_other_tenant: rng.chance(1, 2),
         }
+    }
+
+    pub(super) fn watch_service(&mut self) {
+        self.dead_registrations.get_or_insert(0);
     }
 
     /// All subjects. The first is the application with the instances `own`.
@@ -39,30 +40,29 @@ impl Surroundings {
     ) -> Vec<(Subject, Vec<InstanceStatus>)> {
         let second = instances.now.as_secs();
         for status in &mut own {
-            status.crashes = self.crashes;
-            if self.has_other_writer {
-                status.newest_key = NewestKey { key: "flags/pay".into(), index: 1_000 + second };
-            }
+            status.crashes = if has_changes { self.crashes } else { 0 };
         }
         let mut subjects = vec![(Subject::Application("shop".into()), own)];
-        let reads = if has_changes { Reads::Changes } else { Reads::Unchanged };
-        let status = |id: String, condition, reads| {
-            let session = (condition == Condition::Well).then(|| id.clone());
-            InstanceStatus { id, session, condition, reads, ..InstanceStatus::default() }
-        };
         if let Some(count) = self.dead_registrations {
-            let dead = (0..count).map(|it| (format!("dead {it}"), Condition::Unhealthy(1)));
-            let all =
-                instances.health().into_iter().chain(dead).map(|it| status(it.0, it.1, reads));
+            let dead =
+                (0..count).map(|it| status(&format!("dead {it}"), (Condition::Unhealthy, 2)));
+            let all = instances.health().into_values().chain(dead);
             subjects.push((Subject::Service("web".into()), all.collect()));
         }
         if self.has_idle_service {
             subjects.push((Subject::Service("worker".into()), Vec::new()));
         }
-        if self.has_other_tenant {
-            let one = status(format!("south {second}"), Condition::Well, Reads::Unchanged);
+        if self.has_other_tenant && has_changes {
+            let one = status(&format!("south {second}"), (Condition::Well, 1));
+            let one = InstanceStatus { reads_keys: false, ..one };
             subjects.push((Subject::Application("south".into()), vec![one]));
         }
         subjects
     }
+}
+
+/// An instance with its condition, and the index since which it has had that.
+pub(super) fn status(id: &str, (condition, since): (Condition, u64)) -> InstanceStatus {
+    let (id, session) = (id.to_owned(), (condition == Condition::Well).then(|| id.to_owned()));
+    InstanceStatus { id, session, condition, since, reads_keys: true, ..InstanceStatus::default() }
 }

@@ -79,9 +79,10 @@ impl Rules {
             syntax::check_flag(&key, value)
         };
         if let Err(why) = checked {
-            let is_tolerated = self.skip_checks || syntax::is_toml_with_placeholders(&key, value);
-            let notes = if is_tolerated { &mut plan.warnings } else { &mut plan.errors };
-            notes.push(format!("{origin}: {why}"));
+            match syntax::check_filled_toml(&key, value).unwrap_or_else(|| Err(why.clone())) {
+                Err(why) if !self.skip_checks => plan.errors.push(format!("{origin}: {why}")),
+                Ok(()) | Err(_) => plan.warnings.push(format!("{origin}: {why}")),
+            }
         }
         let change = Change::deploying(key.clone(), old, value.clone());
         if let Some(why) = self.protection(&change, is_locked) {

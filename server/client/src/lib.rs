@@ -109,6 +109,8 @@ pub struct Reply {
     pub denies_by_default: bool,
     /// Whether `?passing` would return instances of this service that do not pass.
     pub keeps_failed: bool,
+    /// Whether the agent says that a deregistration or a switch of maintenance had no effect.
+    pub is_unchanged: bool,
     pub body: Bytes,
 }
 
@@ -315,6 +317,7 @@ impl Reply {
         let denies_by_default = has("X-Consul-Default-ACL-Policy", "deny");
         let has_access_control = denies_by_default || has("X-Consul-Default-ACL-Policy", "allow");
         let keeps_failed = has("X-Mass-Failure", "keep") || has("X-Mass-Failure", "fail-open");
+        let is_unchanged = has("X-Unchanged", "true");
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
         Ok(Self {
             status,
@@ -324,6 +327,7 @@ impl Reply {
             has_access_control,
             denies_by_default,
             keeps_failed,
+            is_unchanged,
             body: body.to_bytes(),
         })
     }

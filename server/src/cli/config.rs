@@ -95,7 +95,8 @@ impl Config {
                 let cas = condition.index()?;
                 let cas = cas.as_deref().map(|it| ("cas", it));
                 let client = open(&entry.kind.target, terminal)?;
-                let is_absent = client.get(&path(&name), &[]).is_ok_and(|it| it.status == 404);
+                let is_absent =
+                    client.get_for_hint(&path(&name), &[]).is_some_and(|it| it.status == 404);
                 let reply = client.delete(&path(&name), cas.as_slice());
                 let reply: Value = reply
                     .and_then(Reply::json)

@@ -80,11 +80,13 @@ impl Recipients {
         ];
         for (flag, pattern, list, field) in lists.into_iter().filter(|it| !it.1.is_empty()) {
             let filter = format!("{field} matches {}", json!(pattern));
-            let found =
-                client.get(&format!("/v1/catalog/{list}"), &[("stale", ""), ("filter", &filter)]);
+            let found = client.get_for_hint(
+                &format!("/v1/catalog/{list}"),
+                &[("stale", ""), ("filter", &filter)],
+            );
             if found
-                .and_then(|it| it.json::<Value>())
-                .is_ok_and(|it| it == json!([]) || it == json!({}))
+                .and_then(|it| it.json::<Value>().ok())
+                .is_some_and(|it| it == json!([]) || it == json!({}))
             {
                 return Some(flag);
             }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::client::{Client, Reply};
+use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
 
@@ -33,10 +33,9 @@ impl ForceLeave {
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let flags = [(self.prune, ("prune", "1")), (self.wan, ("wan", "1"))];
         let query: Vec<_> = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
-        let was_alive = self.is_alive(&client, name);
         let left = client.put(&format!("/v1/agent/force-leave/{name}"), &query, "");
         left.and_then(|it| it.ok()).map_err(|error| format!("Error force leaving: {error}"))?;
-        if was_alive {
+        if self.is_alive(&client, name) {
             terminal.note(format!(
                 "Warning: {name:?} is listed as alive. If its agent runs, it stays a member."
             ));
@@ -49,8 +48,9 @@ impl ForceLeave {
         let filter = format!("Name == {}", json!(name));
         let mut query = vec![("filter", &*filter)];
         query.extend(self.wan.then_some(("wan", "1")));
-        let members = client.get("/v1/agent/members", &query);
-        let members: Vec<Value> = members.and_then(Reply::json).unwrap_or_default();
-        members.iter().any(|it| it["Name"] == name && it["Status"] == 1)
+        let members = client.get_for_hint("/v1/agent/members", &query);
+        let members: Vec<Value> = members.and_then(|it| it.json().ok()).unwrap_or_default();
+        // It is listed as leaving until it has objected.
+        members.iter().any(|it| it["Name"] == name && matches!(it["Status"].as_u64(), Some(1 | 2)))
     }
 }

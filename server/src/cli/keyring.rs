@@ -129,8 +129,10 @@ impl Keyring {
 
 /// Whether the agent is known not to have a key.
 fn lacks(client: &Client, key: &str) -> bool {
-    let pools = client.get(PATH, &[("local-only", "true")]).and_then(|it| it.json::<Vec<Pool>>());
-    pools.is_ok_and(|all| all.iter().all(|it| !it.keys.contains_key(key)))
+    let pools = client
+        .get_for_hint(PATH, &[("local-only", "true")])
+        .and_then(|it| it.json::<Vec<Pool>>().ok());
+    pools.is_some_and(|all| all.iter().all(|it| !it.keys.contains_key(key)))
 }
 
 fn show(pool: &Pool, terminal: &mut Terminal<'_>) {

@@ -112,9 +112,7 @@ impl Maint {
         } else {
             (format!("/v1/agent/service/maintenance/{service}"), "service")
         };
-        let was_enabled = self.is_enabled(client);
-        terminal.hints.clear();
-        if let Err(error) = client.put(&path, &query, "").and_then(Reply::ok) {
+        let reply = client.put(&path, &query, "").and_then(Reply::ok).map_err(|error| {
             let message = format!("Error {verb} {what} maintenance: {error}");
             if matches!(error, RequestError::Status { status: 404, .. }) {
                 let hint = match &**service {
@@ -124,35 +122,18 @@ impl Maint {
                 };
                 client.api.hints().explain(&message, &hint);
             }
-            return Err(message.into());
-        }
+            message
+        })?;
         terminal.line(if service.is_empty() {
             format!("Node maintenance is now {done}")
         } else {
             format!("Service maintenance is now {done} for {service:?}")
         });
-        if was_enabled == Some(self.enable) {
+        if reply.is_unchanged {
             terminal.note(format!("Warning: maintenance of this {what} was {done} already."));
             terminal.hint("`tribune maint -all` lists all that is in maintenance, and -node names another node.");
         }
         Ok(())
-    }
-
-    /// Whether the node or service is in maintenance. `None`: that is unknown.
-    fn is_enabled(&self, client: &Client) -> Option<bool> {
-        let id = match &*self.service {
-            "" => NODE_MAINTENANCE.to_owned(),
-            service => format!("{SERVICE_MAINTENANCE_PREFIX}{service}"),
-        };
-        let Some(node) = &self.node else {
-            let reply =
-                client.get("/v1/agent/checks", &[("filter", &format!("CheckID == {}", json!(id)))]);
-            return Some(!reply.and_then(Reply::json::<BTreeMap<String, Check>>).ok()?.is_empty());
-        };
-        let checks: Vec<Check> =
-            client.get(&format!("/v1/health/node/{node}"), &[]).and_then(Reply::json).ok()?;
-        // A token that may read the node sees at least the check of its agent.
-        (!checks.is_empty()).then(|| checks.iter().any(|it| it.id == id))
     }
 
     fn list_from_catalog(

@@ -177,12 +177,12 @@ impl Deregister {
                 deregister_on(&client, node, id, terminal)?;
                 continue;
             }
-            let known = client.get(&format!("/v1/agent/service/{id}"), &[]);
             let deregistered = client.put(&deregistration(id), &[], "").and_then(Reply::ok);
             // The original writes `registering` here too, and programs compare the text.
-            deregistered.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
+            let reply = deregistered
+                .map_err(|error| format!("Error registering service {name:?}: {error}"))?;
             terminal.line(format!("Deregistered service: {id}"));
-            if known.is_ok_and(|it| it.status == 404) {
+            if reply.is_unchanged {
                 terminal.note(format!(
                     "Warning: {id:?} was not deregistered. This agent has no service with this id."
                 ));

@@ -471,16 +471,14 @@ fn services_are_registered_and_deregistered() {
         "lan=1.1.1.1:81",
     ];
     assert_eq!(agent.run(&args), printed("Registered service: web"));
-    let agent = Agent::new(&[
-        ("GET /v1/agent/service/web", 200, "{}"),
-        ("PUT /v1/agent/service/deregister/web", 200, ""),
-    ]);
+    let agent = Agent::new(&[("PUT /v1/agent/service/deregister/web", 200, "")]);
     let want = printed("Deregistered service: web");
     assert_eq!(agent.run(&["services", "deregister", "-id=web"]), want);
-    let agent = Agent::new(&[
-        ("GET /v1/agent/service/nope", 404, ""),
-        ("PUT /v1/agent/service/deregister/nope", 500, "Unknown service {\"nope\" {}}"),
-    ]);
+    let agent = Agent::new(&[(
+        "PUT /v1/agent/service/deregister/nope",
+        500,
+        "Unknown service {\"nope\" {}}",
+    )]);
     let want = "Error registering service \"\": Unexpected response code: 500 \
                 (Unknown service {\"nope\" {}})";
     assert_eq!(agent.run(&["services", "deregister", "-id=nope"]), failed(want));
@@ -489,23 +487,15 @@ fn services_are_registered_and_deregistered() {
 #[test]
 fn maint_changes_and_lists_maintenance_mode() {
     let maint = |answers, args: &[&str]| Agent::new(answers).run(&[&["maint"], args].concat());
-    const OF_NODE: &str = "GET /v1/agent/checks?filter=CheckID%20%3D%3D%20%22_node_maintenance%22";
-    let request =
-        &[(OF_NODE, 200, "{}"), ("PUT /v1/agent/maintenance?enable=true&reason=r", 200, "")];
+    let request = &[("PUT /v1/agent/maintenance?enable=true&reason=r", 200, "")];
     assert_eq!(
         maint(request, &["-enable", "-reason=r"]),
         printed("Node maintenance is now enabled")
     );
-    let request = &[(OF_NODE, 429, "Busy"), ("PUT /v1/agent/maintenance?enable=false", 200, "")];
+    let request = &[("PUT /v1/agent/maintenance?enable=false", 200, "")];
     assert_eq!(maint(request, &["-disable"]), printed("Node maintenance is now disabled"));
-    let request = &[
-        (
-            "GET /v1/agent/checks?filter=CheckID%20%3D%3D%20%22_service_maintenance%3Anone%22",
-            200,
-            "{}",
-        ),
-        ("PUT /v1/agent/service/maintenance/none?enable=true&reason=", 500, "Unknown service"),
-    ];
+    let request =
+        &[("PUT /v1/agent/service/maintenance/none?enable=true&reason=", 500, "Unknown service")];
     let want =
         "Error enabling service maintenance: Unexpected response code: 500 (Unknown service)";
     assert_eq!(maint(request, &["-enable", "-service=none"]), failed(want));

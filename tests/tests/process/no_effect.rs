@@ -1,10 +1,14 @@
 //! Commands that act on other nodes, and commands whose target does not exist.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::thread;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::delivery::Workplace;
 
 /// Each command that changes something which it names, with its exit code and a part of what it says. One that succeeds
 /// says it on standard error, unless `out:` precedes the text.
@@ -33,6 +37,7 @@ const ABSENT: &[(&str, i32, &str)] = &[
     ("flags import empty.json", 0, "nothing was imported"),
     ("force-leave none", 1, "No node found"),
     ("force-leave c1", 0, "listed as alive"),
+    ("force-leave -prune c1", 0, "listed as alive"),
     ("intention delete none none", 1, "not found"),
     ("join-token delete none", 1, "0 tokens match"),
     ("keyring -remove=AAAAAAAAAAAAAAAAAAAAAA==", 0, "no such key"),
@@ -102,6 +107,54 @@ fn a_command_that_does_nothing_says_so() {
     assert_eq!(quiet(server, "kv get app/a"), "1\n");
 }
 
+/// The agent accepts each write, and never answers a reading for a hint, as if its servers were frozen.
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_hint_that_gets_no_answer_holds_up_no_command_and_claims_nothing() {
+    for (line, answer, first, code) in [
+        ("services deregister -id=gone", "200 OK\r\nX-Unchanged: true", "PUT", 0),
+        ("services deregister -id=web", "200 OK", "PUT", 0),
+        ("maint -enable", "200 OK", "PUT", 0),
+        ("maint -enable -service=gone", "404 Not Found", "PUT", 1),
+        ("force-leave c1", "200 OK", "PUT", 0),
+        ("event -name=a -node=b -service=c", "200 OK", "PUT", 0),
+        // Only a reading before these writes can tell that they have no effect.
+        ("kv delete app/", "200 OK", "GET", 0),
+        ("config delete -kind=service-defaults -name=web", "200 OK", "GET", 0),
+        ("acl policy delete -id=11111111-1111-4111-8111-111111111111", "200 OK", "GET", 0),
+        ("keyring -remove=AAAAAAAAAAAAAAAAAAAAAA==", "200 OK", "GET", 0),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let agent = thread::spawn(move || {
+            let (mut methods, mut open) = (Vec::new(), Vec::new());
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let head = BufReader::new(&stream).lines().map_while(Result::ok);
+                let Some(request) = head.take_while(|it| !it.is_empty()).reduce(|it, _| it) else {
+                    break;
+                };
+                let body = if request.starts_with("DELETE") { "true" } else { r#"{"ID":"1"}"# };
+                let is_greeting = request.contains("/agent/self");
+                if is_greeting || !request.starts_with("GET") {
+                    let head = format!("HTTP/1.1 {answer}\r\nContent-Length: {}", body.len());
+                    write!(stream, "{head}\r\n\r\n{body}").unwrap();
+                }
+                methods
+                    .extend(request.split(' ').next().filter(|_| !is_greeting).map(str::to_owned));
+                open.push(stream);
+            }
+            methods
+        });
+        let (got, log) = Workplace::new(address).run(line, &[]);
+        _ = std::net::TcpStream::connect(address);
+        let methods = agent.join().unwrap();
+        assert_eq!((got, &*methods[0]), (Some(code), first), "{line}: {log}");
+        let readings = methods.iter().filter(|it| *it == "GET").count();
+        assert!(readings <= 1 && methods.len() == readings + 1, "{line}: {methods:?}");
+        assert_eq!(log.contains("Warning"), answer.contains("X-Unchanged"), "{line}: {log}");
+    }
+}
+
 #[test]
 #[ignore = "use .ci/run processes"]
 fn commands_act_on_any_node_and_warn_of_nothing_that_has_worked() {
@@ -121,6 +174,9 @@ fn commands_act_on_any_node_and_warn_of_nothing_that_has_worked() {
     assert_eq!(all.client.get("/v1/agent/services").text(), "{}");
     quiet(&all.client, "services register -name=db");
     quiet(&all.client, "event -name=a -service=^d -node=c.");
+    let rules = r#"event_prefix "" { policy = "write" } agent_prefix "" { policy = "read" }"#;
+    let without_catalog = all.client.new_token("events", rules);
+    quiet(&all.client, &format!("event -token={without_catalog} -name=a -service=^d -node=c."));
     quiet(&all.client, "services deregister -id=db");
     quiet(server, "kv delete app/a");
 

@@ -376,7 +376,11 @@ const HEADERS: &[&str] = &[
     FOUND_IN,
     UNREACHABLE,
     KNOWN,
+    UNCHANGED,
 ];
+
+/// A deregistration or a switch of maintenance had no effect.
+pub(crate) const UNCHANGED: &str = "X-Unchanged";
 
 /// The other datacenter in which a prepared query has found its instances.
 pub(crate) const FOUND_IN: &str = "X-Failover-Datacenter";

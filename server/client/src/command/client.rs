@@ -3,10 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use bytes::Bytes;
 use hyper::Method;
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
 use tribune_base::json;
 use tribune_base::secret::Secret;
 use tribune_io::tls::{Connector, Files, FilesError};
@@ -14,6 +16,7 @@ use tribune_local::definition::Tls;
 
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
+use crate::blocking::block_on;
 use crate::reload::Reloaded;
 use crate::{ApiClient, ClientState, Endpoint, TOKEN, UnknownScheme};
 pub use crate::{Reply, RequestError};
@@ -116,6 +119,17 @@ impl Client {
     /// Sends a GET request.
     pub fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
         self.request(&Method::GET, path, query, Bytes::new())
+    }
+
+    /// Sends a GET request that serves only a hint or a warning. All of those share a fraction of a second.
+    /// `None`: the answer is unknown.
+    pub fn get_for_hint(&self, path: &str, query: &[(&str, &str)]) -> Option<Reply> {
+        let (hints, start) = (self.api.hints(), Instant::now());
+        let time_left = hints.lookup_time_left()?;
+        let request = self.api.request(&Method::GET, path, query, Bytes::new());
+        let reply = block_on(&self.runtime, async { timeout(time_left, request).await });
+        hints.add_lookup_time(start.elapsed());
+        reply.ok()?.ok()
     }
 
     /// Sends a PUT request.

@@ -4,6 +4,7 @@
 //! the hint follows the command's own output.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use hyper::Method;
 
@@ -23,6 +24,8 @@ struct Inner {
     has_token: bool,
     /// The last hint for a failure that was taken.
     taken: Option<String>,
+    /// How long the requests have taken that served only hints.
+    lookup_time: Duration,
 }
 
 #[derive(Debug)]
@@ -66,6 +69,15 @@ impl Hints {
     pub fn clear(&self) {
         let mut inner = self.lock();
         (inner.failure, inner.hidden) = (None, None);
+    }
+
+    /// The time that is left for requests that serve only hints. `None`: it is used up.
+    pub(super) fn lookup_time_left(&self) -> Option<Duration> {
+        LOOKUP_TIME_MAX.checked_sub(self.lock().lookup_time)
+    }
+
+    pub(super) fn add_lookup_time(&self, time: Duration) {
+        self.lock().lookup_time += time;
     }
 
     pub(super) fn set_has_token(&self, has_token: bool) {
@@ -241,6 +253,9 @@ fn permissions(path: &str) -> &'static str {
         _ => "more permissions",
     }
 }
+
+/// How long all requests of a command may take that serve only its hints.
+const LOOKUP_TIME_MAX: Duration = Duration::from_millis(800);
 
 const DENIED: &str = "Permission denied";
 const ADDRESS: &str = "-http-addr or CONSUL_HTTP_ADDR";

@@ -63,11 +63,11 @@ impl ObjectCommand {
             Verb::Delete => {
                 let id = self.id(&client)?;
                 // As in the original, the deletion of an unknown object succeeds.
-                let known = client.get(&kind.path(&id), &[]);
+                let known = client.get_for_hint(&kind.path(&id), &[]);
                 let reply = client.delete(&kind.path(&id), &[]).and_then(Reply::ok);
                 reply.map_err(|error| format!("Error deleting {noun} {id:?}: {error}"))?;
                 terminal.line(format!("{} {id:?} deleted successfully", capitalize(&noun)));
-                if known.is_ok_and(|it| it.status == 404 || is_unknown_token(&it)) {
+                if known.is_some_and(|it| it.status == 404 || is_unknown_token(&it)) {
                     let list = format!("`tribune acl {} list` shows those that exist.", kind.name);
                     let advice = if kind.name == TOKEN.name { NO_ACCESSOR } else { &list };
                     terminal.note(format!("Warning: nothing was deleted. {advice}"));
@@ -129,7 +129,7 @@ impl ObjectCommand {
             return Err(format!("{} not found with {key} {id:?}", capitalize(&noun)));
         }
         if reply.as_ref().is_ok_and(is_unknown_token)
-            && client.get("/v1/acl/token/self", &[]).is_ok_and(|it| it.status == 200)
+            && client.get_for_hint("/v1/acl/token/self", &[]).is_some_and(|it| it.status == 200)
         {
             client.api.hints().explain(UNKNOWN_TOKEN, NO_ACCESSOR);
         }

@@ -343,7 +343,7 @@ fn used_by(client: &Client, service: &str) -> Result<Consumers, String> {
 
 /// The failure for a name without instances. It suggests the most similar names.
 fn unknown(client: &Client, name: &str) -> Failure {
-    let services = client.get("/v1/catalog/services", &[]).and_then(Reply::json);
+    let services = client.get_for_hint("/v1/catalog/services", &[]).and_then(|it| it.json().ok());
     let services: BTreeMap<String, serde_json::Value> = services.unwrap_or_default();
     let wanted = name.to_lowercase();
     let mut similar = Vec::new();

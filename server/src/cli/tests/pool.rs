@@ -94,17 +94,17 @@ fn force_leave_removes_a_member() {
         200,
         r#"[{"Name":"n","Status":4}]"#,
     );
-    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n", 200, "")]);
+    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 200, ""), LOOKUP]);
     assert_eq!(agent.run(&["force-leave", "n"]), success());
-    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n?prune=1", 200, "")]);
+    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n?prune=1", 200, ""), LOOKUP]);
     assert_eq!(agent.run(&["force-leave", "-prune", "n"]), success());
     const UNKNOWN: &str = "agent: No node found with name 'n'";
     let agent = Agent::new(&[
-        ("GET /v1/agent/members?filter=Name%20%3D%3D%20%22n.dc2%22&wan=1", 403, ""),
         ("PUT /v1/agent/force-leave/n.dc2?wan=1", 200, ""),
+        ("GET /v1/agent/members?filter=Name%20%3D%3D%20%22n.dc2%22&wan=1", 403, ""),
     ]);
     assert_eq!(agent.run(&["force-leave", "-wan", "n.dc2"]), success());
-    let agent = Agent::new(&[LOOKUP, ("PUT /v1/agent/force-leave/n", 500, UNKNOWN)]);
+    let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 500, UNKNOWN)]);
     let want = "Error force leaving: Unexpected response code: 500 \
                 (agent: No node found with name 'n')";
     assert_eq!(agent.run(&["force-leave", "n"]), failed(want));

@@ -46,6 +46,7 @@ pub(super) const ADDED_HEADERS: &[&str] = &[
     "X-Consul-LastContact",
     "X-Consul-Results-Filtered-By-ACLs",
     "X-Fencing-Token",
+    "X-Unchanged",
 ];
 
 pub(super) const ADDED_FIELDS: &[&str] =

@@ -5,12 +5,13 @@ use std::cell::Cell;
 use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
+use tribune_state::catalog::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, needs, render};
 use crate::limits::{Exceeded, Steps};
 use crate::traffic::Report;
 use crate::wire::error::Error;
-use crate::wire::http::{FILTERED, Response};
+use crate::wire::http::{FILTERED, Response, UNCHANGED};
 use crate::wire::json::Json;
 
 impl AgentCall {
@@ -97,13 +98,17 @@ pub fn perform_within(
             local.register_check(now, *definition, Origin::Api)
         }),
         // It is no error if the service or the check does not exist.
-        AgentCall::DeregisterService { id } => done(local.deregister_service(now, &id)),
+        AgentCall::DeregisterService { id } => {
+            let change = local.deregister_service(now, &id);
+            (accepted(change.is_none()), change)
+        }
         AgentCall::DeregisterCheck { id } => done(local.deregister_check(now, &id)),
         AgentCall::ServiceMaintenance { id, enable, reason } => {
-            changed(local.set_service_maintenance(now, &id, enable.then_some(&reason)))
+            set_service_maintenance(local, now, &id, enable.then_some(&reason))
         }
         AgentCall::Maintenance { enable, reason } => {
-            done(Some(local.set_node_maintenance(now, enable.then_some(&reason))))
+            let response = accepted(local.check(NODE_MAINTENANCE).is_some() == enable);
+            (response, Some(local.set_node_maintenance(now, enable.then_some(&reason))))
         }
         AgentCall::UpdateTtl { id, status, output } => {
             changed(local.update_check(now, &id, status, &output))
@@ -158,6 +163,25 @@ fn changed<E: Into<Error>>(result: Result<ChangeSeq, E>) -> (Response, Option<Ch
         Ok(seq) => done(Some(seq)),
         Err(error) => (error.into().into(), None),
     }
+}
+
+fn set_service_maintenance(
+    local: &mut LocalServices,
+    now: Instant,
+    id: &str,
+    reason: Option<&str>,
+) -> (Response, Option<ChangeSeq>) {
+    let was_enabled = local.check(&format!("{SERVICE_MAINTENANCE_PREFIX}{id}")).is_some();
+    match local.set_service_maintenance(now, id, reason) {
+        Ok(change) => (accepted(was_enabled == reason.is_some()), Some(change)),
+        Err(error) => (Error::from(error).into(), None),
+    }
+}
+
+/// Tells a command whether its request had no effect, so that it needs no reading before it.
+fn accepted(is_unchanged: bool) -> Response {
+    let response = Response::empty(200);
+    if is_unchanged { response.with_header(UNCHANGED, "true".to_owned()) } else { response }
 }
 
 const fn done(change: Option<ChangeSeq>) -> (Response, Option<ChangeSeq>) {

@@ -94,6 +94,13 @@ fn the_data_and_the_backup_of_release_0_3_0_open() {
     start_and_compare(&mut unpack("80a5937c-secure"));
 }
 
+#[test]
+fn the_data_and_the_backup_of_release_0_4_0_open() {
+    start_with_rebuilt_source("7381764b");
+    restore_and_compare("7381764b");
+    start_and_compare(&mut unpack("7381764b-secure"));
+}
+
 /// A server pauses a replica only if it has read the id of the former source.
 fn start_with_rebuilt_source(name: &str) {
     let mut server = unpack(name);

@@ -14,7 +14,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::child::{clean_command, reset_process};
+use crate::clock;
+use crate::disk::SmallDisk;
 use crate::docker::Docker;
+use crate::network::Network;
 use crate::ports::Ports;
 
 pub use tribune_golden::root;
@@ -33,6 +36,10 @@ pub struct Agent {
     pub arguments: Vec<String>,
     /// The options of `prlimit` for the next start.
     limits: Vec<String>,
+    /// How far the wall clock of the next start is ahead, in seconds.
+    pub clock_offset: i64,
+    /// The file system of the data directory, if it has one of its own.
+    pub disk: Option<SmallDisk>,
     /// The container in which the process runs, and its memory in bytes.
     container: Option<(Docker, u64)>,
     /// Reserves the ports until the agent has stopped.
@@ -152,6 +159,8 @@ impl Agent {
             binary: binary().to_owned(),
             arguments: all,
             limits: Vec::new(),
+            clock_offset: 0,
+            disk: None,
             container: None,
             _ports: ports,
             https: None,
@@ -212,6 +221,9 @@ impl Agent {
             Some((engine, memory)) => engine.confine(&self.binary, *memory),
             None => self.place.command(&self.binary, &self.limits),
         };
+        if self.clock_offset != 0 {
+            clock::shift(&mut command, self.clock_offset);
+        }
         let child = command
             .args(&self.arguments[..1])
             .args(self.has_small_segments().then_some(SMALL_SEGMENTS))
@@ -276,6 +288,7 @@ impl Agent {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("the process is a child of this one");
             child.wait().expect("the process is a child of this one");
+            clock::clean_up(child.id());
         }
     }
 
@@ -375,7 +388,8 @@ impl Agent {
 
     /// Sends a DNS packet over UDP and returns the response.
     pub fn dns(&self, packet: &[u8]) -> Vec<u8> {
-        let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback has free ports");
+        let own = self.place.namespace.as_ref().map_or(Ipv4Addr::LOCALHOST, |_| Network::BRIDGE);
+        let socket = UdpSocket::bind((own, 0)).expect("the address has free ports");
         socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         socket.send_to(packet, self.dns).expect("loopback accepts packets");
         let mut answer = vec![0; 65_535];
@@ -405,8 +419,13 @@ impl Agent {
 
     /// Prepares such a command.
     pub fn command(&self, arguments: &[&str]) -> Command {
+        self.command_of(binary(), arguments)
+    }
+
+    /// The same with another binary.
+    pub fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
         let address = format!("http://{}", self.http);
-        let mut command = clean_command(binary());
+        let mut command = clean_command(binary);
         command.args(arguments).env("CONSUL_HTTP_ADDR", address);
         if let Some(url) = self.https_url() {
             command.env("CONSUL_HTTP_ADDR", url);
@@ -480,6 +499,15 @@ impl Agent {
         kib << 10
     }
 
+    /// Returns the processor time that the threads of the process have used, without those that have ended.
+    pub fn processor_time(&self) -> Duration {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the agent runs");
+        let lines =
+            threads.flatten().flat_map(|it| fs::read_to_string(it.path().join("schedstat")));
+        let nanos = lines.filter_map(|it| it.split(' ').next()?.parse::<u64>().ok());
+        Duration::from_nanos(nanos.reduce(|sum, it| sum + it).expect("the kernel has `schedstat`"))
+    }
+
     fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
@@ -488,12 +516,19 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
+        self.disk = None;
         // Ignore the error: another process may still write to the directory.
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
 impl Caller {
+    /// The same agent, with another token.
+    #[must_use]
+    pub fn with_token(&self, token: &str) -> Self {
+        Self { http: self.http, token: Some(token.to_owned()) }
+    }
+
     /// Returns the line of a request that has the token, or nothing.
     pub(crate) fn token_header(&self) -> String {
         self.token.as_ref().map(|it| format!("X-Consul-Token: {it}\r\n")).unwrap_or_default()
@@ -667,7 +702,7 @@ fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A server writes two segments at its start, and large ones would delay the flushes of all other tests.
-const SMALL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 2 } }";
+pub const SMALL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 2 } }";
 
 /// The argument that gives a server the log segments of production.
 pub const FULL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 64 } }";

@@ -1,7 +1,7 @@
 //! An HTTP client that reuses its connection and reports whether a failed request may have been received.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::agent::{Caller, Response};
@@ -87,6 +87,17 @@ impl Client {
             self.stream = Some(stream);
         }
         Ok(response)
+    }
+
+    /// Closes the sending direction, as `nc -N` does, and returns all that the agent still sends in time.
+    pub fn half_close(&mut self) -> Vec<u8> {
+        let mut rest = Vec::new();
+        if let Some(mut stream) = self.stream.take() {
+            _ = stream.get_ref().shutdown(Shutdown::Write);
+            _ = set_read_deadline(&stream, Instant::now() + self.timeout);
+            _ = stream.read_to_end(&mut rest);
+        }
+        rest
     }
 
     fn connect(&self) -> io::Result<BufReader<TcpStream>> {

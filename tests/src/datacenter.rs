@@ -17,14 +17,13 @@ pub enum Mode {
 }
 
 /// A [`Cluster`] with its client agent.
-#[derive(Debug)]
 pub struct Datacenter {
     /// The servers.
     pub cluster: Cluster,
     /// The client agent `c1`. It has a token for DNS.
     pub client: Agent,
     mode: Mode,
-    configure: fn(&mut Agent),
+    configure: Box<dyn Fn(&mut Agent) + Send + Sync>,
 }
 
 impl Datacenter {
@@ -34,15 +33,20 @@ impl Datacenter {
     }
 
     /// Like [`start`](Self::start). `configure` changes each agent before its first start, also later ones.
-    pub fn start_with(mode: Mode, configure: fn(&mut Agent)) -> Self {
+    pub fn start_with(mode: Mode, configure: impl Fn(&mut Agent) + Send + Sync + 'static) -> Self {
         Self::start_at(mode, &[const { Place::here() }; 4], configure)
     }
 
     /// Like [`start_with`](Self::start_with). The servers run at the first three `places`, and the client agent at
     /// the fourth.
-    pub fn start_at(mode: Mode, places: &[Place], configure: fn(&mut Agent)) -> Self {
+    pub fn start_at(
+        mode: Mode,
+        places: &[Place],
+        configure: impl Fn(&mut Agent) + Send + Sync + 'static,
+    ) -> Self {
         let client =
             Agent::prepare_at(places[3].clone(), "c1", &[&format!("-bind={}", places[3].ip)]);
+        let configure = Box::new(configure);
         let mut all = Self { cluster: Cluster { servers: Vec::new() }, client, mode, configure };
         if mode == Mode::Secure {
             let key = all.client.run(&["keygen"]);
@@ -59,7 +63,7 @@ impl Datacenter {
         all.wait_until_ready();
         all.wait_for_voters(3);
         all.cluster.admit(&mut all.client);
-        configure(&mut all.client);
+        (all.configure)(&mut all.client);
         all.client.spawn();
         all.client.wait_until_ready();
         // The server of a client agent is found by its views, which the oldest release lacks.
@@ -101,12 +105,18 @@ impl Datacenter {
 
     /// The same at another place.
     pub fn add_client_at(&self, place: Place, name: &str) -> Agent {
+        let mut client = self.prepare_client_at(place, name);
+        client.spawn();
+        client.wait_until_ready();
+        client
+    }
+
+    /// Prepares another client agent without starting it.
+    pub fn prepare_client_at(&self, place: Place, name: &str) -> Agent {
         let bind = format!("-bind={}", place.ip);
         let mut client = Agent::prepare_at(place, name, &[&bind]);
         self.admit(&mut client);
         (self.configure)(&mut client);
-        client.spawn();
-        client.wait_until_ready();
         client
     }
 

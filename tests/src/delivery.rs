@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::agent::{Agent, binary, eventually, scratch, signal};
 use crate::child::clean_command;
 
@@ -112,6 +115,18 @@ impl Running {
     /// Sends a signal by its name.
     pub fn signal(&self, name: &str) {
         signal(&self.child, name);
+    }
+
+    /// Kills the programs that the command runs now.
+    pub fn kill_children(&self) {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        for thread in threads.expect("the process is a child of this one").flatten() {
+            let ids = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            for id in ids.split_whitespace().flat_map(str::parse) {
+                // It may just have ended.
+                _ = kill(Pid::from_raw(id), Signal::SIGKILL);
+            }
+        }
     }
 
     /// Waits for the end, and returns the exit code.

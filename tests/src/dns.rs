@@ -3,14 +3,33 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread;
 
+/// The type of a record with an IPv4 address.
+pub const A: u8 = 1;
+
+/// The type of a record with a weight and a port.
+pub const SRV: u8 = 33;
+
 /// Encodes a query of type A for `name`, which must not end with a dot.
 pub fn question(name: &str) -> Vec<u8> {
+    question_of(name, A)
+}
+
+/// The same for any type of record.
+pub fn question_of(name: &str, kind: u8) -> Vec<u8> {
     let mut packet = vec![0x12, 0x34, 0x01, 0x00, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
         packet.push(u8::try_from(label.len()).expect("a label has at most 63 bytes"));
         packet.extend_from_slice(label.as_bytes());
     }
-    packet.extend_from_slice(&[0, 0, 1, 0, 1]);
+    packet.extend_from_slice(&[0, 0, kind, 0, 1]);
+    packet
+}
+
+/// Lets a query offer room for a response of `len` bytes (RFC 6891).
+pub fn with_edns(mut packet: Vec<u8>, len: u16) -> Vec<u8> {
+    let [high, low] = len.to_be_bytes();
+    packet[11] = 1;
+    packet.extend_from_slice(&[0, 0, 41, high, low, 0, 0, 0, 0, 0, 0]);
     packet
 }
 
@@ -49,14 +68,7 @@ pub fn first_ttl(answer: &[u8]) -> Option<u32> {
     }
     // The header is followed by the question, which consists of name, type and class. The name of the
     // record may be a pointer (two bytes), and its type and class take four more bytes.
-    let name_end = |mut at: usize| loop {
-        match answer[at] {
-            0 => return at + 1,
-            it if 0xc0 <= it => return at + 2,
-            it => at += 1 + usize::from(it),
-        }
-    };
-    let ttl = name_end(name_end(12) + 4) + 4;
+    let ttl = name_end(answer, name_end(answer, 12) + 4) + 4;
     Some(u32::from_be_bytes(answer[ttl..ttl + 4].try_into().ok()?))
 }
 
@@ -66,4 +78,26 @@ pub fn addresses(answer: &[u8]) -> Vec<Ipv4Addr> {
     let name_len = answer[12..].iter().position(|it| *it == 0).expect("a name ends with a zero");
     let records = answer[12 + name_len + 5..].chunks(RECORD_LEN).take(answer_count(answer).into());
     records.map(|it| Ipv4Addr::new(it[12], it[13], it[14], it[15])).collect()
+}
+
+/// Returns the data of each record in the answer section.
+pub fn records(answer: &[u8]) -> Vec<&[u8]> {
+    let (mut at, mut all) = (name_end(answer, 12) + 4, Vec::new());
+    for _ in 0..answer_count(answer) {
+        // Type, class, time to live and length take ten bytes.
+        let start = name_end(answer, at) + 10;
+        at = start + usize::from(u16::from_be_bytes([answer[start - 2], answer[start - 1]]));
+        all.push(&answer[start..at]);
+    }
+    all
+}
+
+fn name_end(answer: &[u8], mut at: usize) -> usize {
+    loop {
+        match answer[at] {
+            0 => return at + 1,
+            it if 0xc0 <= it => return at + 2,
+            it => at += 1 + usize::from(it),
+        }
+    }
 }

@@ -8,9 +8,11 @@
 pub mod agent;
 pub mod child;
 pub mod client;
+pub mod clock;
 pub mod cluster;
 pub mod datacenter;
 pub mod delivery;
+pub mod disk;
 pub mod dns;
 pub mod docker;
 pub mod files;

@@ -1,9 +1,10 @@
 //! Creates a network for tests: one namespace per server, and links that can be cut.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
-use std::process;
+use std::process::{self, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -69,10 +70,25 @@ impl Network {
 
     /// Drops all packets from `from` to `to` from now on, without an error for the sender.
     pub fn cut(&self, from: usize, to: usize) {
+        self.cut_all(&[from], &[to]);
+    }
+
+    /// The same from each of these places to each of those, apart from itself.
+    pub fn cut_all(&self, from: &[usize], to: &[usize]) {
         // Send the frames to a hardware address that does not exist.
         let unused = "lladdr 02:00:00:00:00:01 dev eth0 nud permanent";
-        let (from, to) = (self.namespace(from), self.ip(to));
-        assert!(ip_command(&format!("-n {from} neigh replace {to} {unused}")));
+        for sender in from {
+            let mut ip = clean_command("ip");
+            ip.args(["-n", self.namespace(*sender), "-batch", "-"]).stdin(Stdio::piped());
+            let mut ip = ip.spawn().expect("`ip` is installed");
+            let mut input = ip.stdin.take().expect("the input is a pipe");
+            for receiver in to.iter().filter(|it| *it != sender) {
+                writeln!(input, "neigh replace {} {unused}", self.ip(*receiver))
+                    .expect("`ip` reads");
+            }
+            drop(input);
+            assert!(ip.wait().is_ok_and(|it| it.success()));
+        }
     }
 
     /// Undoes [`cut`](Self::cut).

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use tribune_tests::agent::Agent;
 use tribune_tests::datacenter::Mode;
 use tribune_tests::in_both_modes;
-use tribune_tests::network::Network;
 
 use crate::nemesis::Plan;
-use crate::{AGENTS, Clock, number, save, start, stopped_agents};
+use crate::setup::Setup;
+use crate::{Clock, number, save};
 use contender::Contender;
 
 in_both_modes!(
@@ -27,22 +27,21 @@ in_both_modes!(
 fn a_lock_has_one_holder_and_is_passed_on_during_faults(mode: Mode) {
     let duration = Duration::from_secs(number("TRIBUNE_LOCK_SECONDS").unwrap_or(12));
     let seed = number("TRIBUNE_SEED").unwrap_or(1);
-    let network = Network::create(AGENTS);
-    let mut all = start(mode, Some(&network));
+    let mut all = Setup::start(mode, true);
     let plan = Plan::periodic(seed, duration, FAULT_INTERVAL_MAX);
     let agents: Vec<_> = all.agents().map(Agent::caller).collect();
     let (clock, stop) = (Clock(Instant::now()), AtomicBool::new(false));
     let (mut turns, end) = thread::scope(|scope| {
         let contenders = (0..CONTENDERS).map(|id| Contender::new(id, seed, &agents, clock, &stop));
         let threads: Vec<_> = contenders.map(|it| scope.spawn(|| it.run())).collect();
-        let faults = scope.spawn(|| plan.run(&mut all, Some(&network))).join();
+        let faults = scope.spawn(|| plan.run(&mut all)).join();
         let end = clock.now();
         stop.store(true, Ordering::Relaxed);
         faults.unwrap();
         (threads.into_iter().flat_map(|it| it.join().unwrap()).collect::<Vec<_>>(), end)
     });
     turns.sort_by_key(|it| it.token);
-    let violations = [judge::check(&turns, end), stopped_agents(&mut all)].concat();
+    let violations = [judge::check(&turns, end), all.stopped_agents()].concat();
     println!("seed {seed}: {plan}\n{}", judge::figures(&turns));
     save(
         &format!("locks-{mode:?}-{seed}"),

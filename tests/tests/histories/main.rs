@@ -1,6 +1,7 @@
 //! Tests of linearizability: clients use three servers and a client agent while faults occur. They read, write and
 //! lock several keys, also in transactions, and some give up. The recorded results must be those of a single server.
-//! `locks` has the histories of a lock with a queue, a TTL and a lock delay.
+//! `locks` has the histories of a lock with a queue, a TTL and a lock delay, and `regressions` compares two binaries.
+//! All of them have the agents of `setup` and the faults of `nemesis`.
 //!
 //! The seed determines the operations and the faults. Their exact timing depends on the machine, so that a
 //! seed does not reproduce a run exactly. `TRIBUNE_HISTORIES` sets the number of histories, and
@@ -14,6 +15,8 @@ mod locks;
 mod nemesis;
 #[path = "../../checker/src/operation.rs"]
 mod operation;
+mod regressions;
+mod setup;
 
 use std::env;
 use std::fs;
@@ -22,12 +25,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tribune_tests::agent::{Agent, target};
-use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::datacenter::Mode;
 use tribune_tests::in_both_modes;
-use tribune_tests::network::Network;
 
 use crate::clients::{History, Workload};
 use crate::nemesis::Plan;
+use crate::setup::Setup;
 
 in_both_modes!(
     #[ignore = "use .ci/run processes"]
@@ -37,19 +40,19 @@ in_both_modes!(
 );
 
 fn operations_on_keys_are_linearizable_while_servers_are_killed_and_paused(mode: Mode) {
-    check_histories(mode, 1, None);
+    check_histories(mode, 1, false);
 }
 
 fn operations_on_keys_are_linearizable_during_faults_with_partitions(mode: Mode) {
-    check_histories(mode, 2, Some(&Network::create(AGENTS)));
+    check_histories(mode, 2, true);
 }
 
-fn check_histories(mode: Mode, count: u64, network: Option<&Network>) {
+fn check_histories(mode: Mode, count: u64, has_network: bool) {
     let count = number("TRIBUNE_HISTORIES").unwrap_or(count);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
     let mut failed = Vec::new();
     for seed in first..first + count {
-        let violations = run(mode, seed, network);
+        let violations = run(mode, seed, has_network);
         if !violations.is_empty() {
             failed.push((seed, violations));
         }
@@ -59,9 +62,9 @@ fn check_histories(mode: Mode, count: u64, network: Option<&Network>) {
 
 /// Runs one history and returns its violations.
 #[allow(clippy::print_stdout, reason = "the test prints the results of each history")]
-fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
-    let mut all = start(mode, network);
-    let plan = Plan::new(seed, network.is_some());
+fn run(mode: Mode, seed: u64, has_network: bool) -> Vec<String> {
+    let mut all = Setup::start(mode, has_network);
+    let plan = Plan::new(seed, has_network);
     let agents: Vec<_> = all.agents().map(Agent::caller).collect();
     let workload = Workload::new(seed, CLIENTS, &agents[0]);
     let mut history = History::default();
@@ -72,7 +75,7 @@ fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
                 scope.spawn(move || clients::run(id, agent, workload))
             })
             .collect();
-        plan.run(&mut all, network);
+        plan.run(&mut all);
         let recovered = workload.wait_until_writable(&agents, LIVENESS_MAX);
         workload.stop();
         for client in clients {
@@ -81,13 +84,12 @@ fn run(mode: Mode, seed: u64, network: Option<&Network>) -> Vec<String> {
         recovered
     });
     workload.read_all_folders(&agents, &mut history);
-    let name =
-        format!("history-{mode:?}-{seed}{}", if network.is_some() { "-partitions" } else { "" });
+    let name = format!("history-{mode:?}-{seed}{}", if has_network { "-partitions" } else { "" });
     let mut violations = judge::check(&history, &dir_of(&name));
     if let Err(agent) = recovered {
-        violations.push(format!("{} accepts no writes after the last fault", NAMES[agent]));
+        violations.push(format!("{} accepts no writes after the last fault", setup::name(agent)));
     }
-    violations.extend(stopped_agents(&mut all));
+    violations.extend(all.stopped_agents());
     println!(
         "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
         judge::figures(&history),
@@ -111,34 +113,19 @@ fn number(name: &str) -> Option<u64> {
     env::var(name).ok().map(|it| it.parse().expect(name))
 }
 
-fn start(mode: Mode, network: Option<&Network>) -> Datacenter {
-    match network {
-        Some(network) => Datacenter::start_at(mode, &network.places, |_| {}),
-        None => Datacenter::start(mode),
-    }
-}
-
-/// A violation for each agent that has stopped by itself.
-fn stopped_agents(all: &mut Datacenter) -> Vec<String> {
-    let agents = all.cluster.servers.iter_mut().chain([&mut all.client]).zip(NAMES);
-    agents.filter_map(|(it, name)| Some(format!("{name} stopped with {}", it.ended()?))).collect()
-}
-
 /// The directory for the files of a history.
 fn dir_of(name: &str) -> PathBuf {
     target().join("tmp").join(name)
 }
 
 /// Stores the history, its violations and the logs of the agents.
-fn save(name: &str, all: &Datacenter, lines: impl Iterator<Item = String>, violations: &[String]) {
+fn save(name: &str, all: &Setup, lines: impl Iterator<Item = String>, violations: &[String]) {
     let dir = dir_of(name);
     fs::create_dir_all(&dir).unwrap();
     let lines: Vec<_> = lines.collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();
     fs::write(dir.join("violations"), violations.join("\n")).unwrap();
-    for (agent, name) in all.agents().zip(NAMES) {
-        fs::write(dir.join(format!("{name}.log")), agent.log()).unwrap();
-    }
+    all.save_logs(&dir);
 }
 
 /// The start of the history, from which all clients measure time.
@@ -150,9 +137,6 @@ impl Clock {
         self.0.elapsed()
     }
 }
-
-const NAMES: [&str; 4] = ["n1", "n2", "n3", "c1"];
-const AGENTS: u8 = NAMES.len() as u8;
 
 /// The number of clients, three per agent.
 const CLIENTS: u32 = 12;

@@ -1,13 +1,17 @@
 //! Injects faults into a cluster.
 
-use std::fmt;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, fs, thread};
 
+use serde_json::json;
 use tribune_base::rng::Rng;
+use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::client::Client;
+use tribune_tests::clock;
 use tribune_tests::cluster::Cluster;
-use tribune_tests::network::Network;
+use tribune_tests::disk::SmallDisk;
+
+use crate::setup::{SERVERS, Setup};
 
 /// The faults of one history, in order.
 #[derive(Debug)]
@@ -21,33 +25,45 @@ struct Step {
     length: Duration,
 }
 
-/// A fault that affects a server.
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    /// Kills the server with SIGKILL and restarts it.
+/// A fault of some agents. It lasts until [`end_faults`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Fault {
+    /// Kills them with SIGKILL.
     Kill,
-    /// Pauses the process with SIGSTOP and resumes it with SIGCONT.
+    /// Pauses them with SIGSTOP.
     Pause,
-    /// Cuts the links between the server and the others, in both directions.
+    /// Cuts their links with the other servers, in both directions.
     Isolate,
-    /// Drops all packets to the server.
+    /// Drops all packets from the other servers to them.
     DropInput,
-    /// Drops all packets from the server.
+    /// Drops all packets from them to the other servers.
     DropOutput,
-    /// Cuts the link between the other servers.
+    /// Cuts the links among the other servers.
     CutOthers,
-    /// Kills all servers at once.
-    KillAll,
-    /// Delays each flush of the server's files.
+    /// Cuts the links among them.
+    Separate,
+    /// Kills them, and drops all packets of their machines.
+    PowerOff,
+    /// Delays each flush of their files.
     SlowDisk,
+    /// Fills their disks, which must be small ones.
+    FullDisk,
+    /// Restarts them with a wall clock that is ahead by this many hours.
+    WrongClock(i64),
+    /// Restarts each of these servers with a `peers.json` that lists only itself.
+    Recover,
 }
 
-/// The server that a fault affects.
-#[derive(Clone, Copy, Debug)]
-enum Target {
+/// The agents that a fault affects.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Target {
     Leader,
     /// The server that is this many places after the leader.
     After(usize),
+    Servers,
+    Clients,
+    /// The agent at this place of the [`Setup`].
+    At(usize),
 }
 
 impl Plan {
@@ -80,49 +96,73 @@ impl Plan {
     }
 
     /// Injects the faults. Afterwards, all servers run and all links work.
-    pub(crate) fn run(&self, cluster: &mut Cluster, network: Option<&Network>) {
+    pub(crate) fn run(&self, all: &mut Setup) {
         for Step { pause, faults, length } in &self.0 {
             thread::sleep(*pause);
-            let leader = leader(cluster);
-            for (fault, target) in faults {
-                let server = match target {
-                    Target::Leader => leader,
-                    Target::After(places) => (leader + places) % cluster.servers.len(),
-                };
-                fault.inject(server, cluster, network);
-            }
+            inject(all, faults);
             thread::sleep(*length);
-            end_faults(cluster, network);
+            end_faults(all);
         }
     }
 }
 
+/// Injects faults at the same time.
+pub(crate) fn inject(all: &mut Setup, faults: &[(Fault, Target)]) {
+    let leader = leader(&all.datacenter);
+    for (fault, target) in faults {
+        let places = match *target {
+            Target::Leader => vec![leader],
+            Target::After(places) => vec![(leader + places) % SERVERS],
+            Target::Servers => (0..SERVERS).collect(),
+            Target::Clients => all.client_places().collect(),
+            Target::At(place) => vec![place],
+        };
+        fault.inject(&places, all);
+    }
+}
+
 impl Fault {
-    fn inject(self, server: usize, cluster: &mut Cluster, network: Option<&Network>) {
-        let others: Vec<_> = (0..cluster.servers.len()).filter(|it| *it != server).collect();
-        match (self, network) {
-            (Self::Pause, _) if cluster.servers[server].is_running() => {
-                cluster.servers[server].signal("STOP");
+    fn inject(self, places: &[usize], all: &mut Setup) {
+        let others: Vec<_> = (0..SERVERS).filter(|it| !places.contains(it)).collect();
+        match self {
+            Self::Kill => all.at(places).for_each(Agent::kill),
+            Self::Pause => {
+                all.at(places).filter(|it| it.is_running()).for_each(|it| it.signal("STOP"));
             }
-            (Self::SlowDisk, _) => cluster.servers[server].delay_flushes(FLUSH_DELAY),
-            (Self::Kill, _) => cluster.servers[server].kill(),
-            (Self::KillAll, _) => cluster.servers.iter_mut().for_each(|it| it.kill()),
-            (Self::Isolate, Some(network)) => {
-                others.iter().for_each(|it| network.partition(*it, server));
+            Self::Isolate => {
+                Self::DropInput.inject(places, all);
+                Self::DropOutput.inject(places, all);
             }
-            (Self::DropInput, Some(network)) => {
-                others.iter().for_each(|it| network.cut(*it, server));
+            Self::DropInput => all.network().cut_all(&others, places),
+            Self::DropOutput => all.network().cut_all(places, &others),
+            Self::CutOthers => Self::Separate.inject(&others, all),
+            Self::Separate => all.network().cut_all(places, places),
+            Self::PowerOff => {
+                all.network().cut_all(places, &Vec::from_iter(0..all.client_places().end));
+                Self::Kill.inject(places, all);
             }
-            (Self::DropOutput, Some(network)) => {
-                others.iter().for_each(|it| network.cut(server, *it));
-            }
-            (Self::CutOthers, Some(network)) => network.partition(others[0], others[1]),
-            (Self::Pause, _) => {}
-            (Self::Isolate | Self::DropInput | Self::DropOutput | Self::CutOthers, None) => {
-                panic!("{self:?} needs a network")
-            }
+            Self::SlowDisk => all.at(places).for_each(|it| it.delay_flushes(FLUSH_DELAY)),
+            Self::FullDisk => all.at(places).for_each(|it| it.disk.as_ref().unwrap().fill()),
+            Self::WrongClock(hours) => all.at(places).for_each(|it| restart_with_clock(it, hours)),
+            Self::Recover => all.at(places).for_each(recover),
         }
     }
+}
+
+fn restart_with_clock(agent: &mut Agent, hours: i64) {
+    agent.kill();
+    agent.clock_offset = hours * 3_600;
+    agent.spawn();
+    wait_until_it_listens(agent);
+    assert_eq!(clock::is_shifted(agent.pid()), hours != 0, "libfaketime needs a dynamic binary");
+}
+
+fn recover(server: &mut Agent) {
+    server.kill();
+    let id = fs::read_to_string(server.data().join("node-id")).unwrap();
+    let peers = json!([{ "id": id.trim(), "address": server.server }]);
+    fs::write(server.data().join("raft/peers.json"), peers.to_string()).unwrap();
+    server.spawn();
 }
 
 fn choose_target(rng: &mut Rng) -> Target {
@@ -131,30 +171,41 @@ fn choose_target(rng: &mut Rng) -> Target {
 
 fn choose_fault(rng: &mut Rng, network: bool) -> (Fault, Target) {
     let target = choose_target(rng);
-    let kinds: &[Fault] = if network { &FAULTS[..] } else { &FAULTS[..PROCESS_FAULT_COUNT] };
-    let fault = kinds[rng.below(kinds.len() as u64) as usize];
-    (fault, target)
+    let kinds = if network { &FAULTS[..] } else { &FAULTS[..PROCESS_FAULT_COUNT] };
+    let (fault, own_target) = kinds[rng.below(kinds.len() as u64) as usize];
+    (fault, own_target.unwrap_or(target))
 }
 
-/// Starts or resumes all servers, and restores all links.
-fn end_faults(cluster: &mut Cluster, network: Option<&Network>) {
-    if let Some(network) = network {
+/// Starts or resumes all agents, and restores their links, disks and clocks.
+pub(crate) fn end_faults(all: &mut Setup) {
+    if let Some(network) = &all.network {
         network.heal();
     }
-    for server in &mut cluster.servers {
-        server.end_flush_delay();
-        if server.ended().is_some() {
-            // The server has ended by itself, which the test reports later.
-        } else if server.is_running() {
-            server.signal("CONT");
+    for agent in all.agents_mut() {
+        agent.end_flush_delay();
+        agent.disk.iter().for_each(SmallDisk::free);
+        if agent.ended().is_some() {
+            // The agent has ended by itself, which the test reports later.
+        } else if agent.clock_offset != 0 {
+            restart_with_clock(agent, 0);
+        } else if agent.is_running() {
+            agent.signal("CONT");
         } else {
-            server.spawn();
+            agent.spawn();
         }
     }
 }
 
+/// Waits until an agent that has just been started answers requests.
+pub(crate) fn wait_until_it_listens(agent: &mut Agent) {
+    eventually("the agent listens", || {
+        agent.assert_runs();
+        agent.try_call("GET", "/", b"").is_ok()
+    });
+}
+
 /// Returns the leader that a running server names, or else the first server.
-fn leader(cluster: &Cluster) -> usize {
+pub(crate) fn leader(cluster: &Cluster) -> usize {
     for server in cluster.servers.iter().filter(|it| it.is_running()) {
         let mut client = Client::new(server.http, Duration::from_millis(200));
         let Ok(response) = client.call("GET", "/v1/status/leader", b"") else { continue };
@@ -182,18 +233,18 @@ impl fmt::Display for Plan {
 /// How much longer a slow disk takes for a flush.
 const FLUSH_DELAY: Duration = Duration::from_millis(300);
 
-/// The faults of a random plan. Those of processes come first, because they need no [`Network`].
-const FAULTS: [Fault; 7] = [
-    Fault::Kill,
-    Fault::Pause,
-    Fault::KillAll,
-    Fault::Isolate,
-    Fault::DropInput,
-    Fault::DropOutput,
-    Fault::CutOthers,
+/// The faults of a random plan, some with a fixed target. Those of processes come first, because they need no network.
+const FAULTS: [(Fault, Option<Target>); 7] = [
+    (Fault::Kill, None),
+    (Fault::Pause, None),
+    (Fault::Kill, Some(Target::Servers)),
+    (Fault::Isolate, None),
+    (Fault::DropInput, None),
+    (Fault::DropOutput, None),
+    (Fault::CutOthers, None),
 ];
 
-/// The number of faults that need no [`Network`].
+/// The number of faults that need no network.
 const PROCESS_FAULT_COUNT: usize = 3;
 
 /// The minimum duration of all steps. With start and recovery, a history takes about ten seconds.

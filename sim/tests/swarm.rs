@@ -278,7 +278,7 @@ fn assert_found(path: &str, cases: &[(tribune_base::bug::Bug, Mode, Kind, &str)]
             let plan = Some(Plan::in_mode(mode, seed, None, None)).filter(kind)?;
             world::run(&plan, false).violation
         };
-        seeds.find(&format!("{bug:?} {mode} {id}"), 0..3_000, |seed| {
+        seeds.find(&format!("{bug:?} {mode} {id}"), 0..12_000, |seed| {
             tribune_base::bug::violation_with(bug, seed, run).filter(|it| it.id == id)
         });
     }

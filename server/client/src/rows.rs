@@ -1,5 +1,6 @@
 //! Reads a list once, and then only its changes.
 
+use std::mem;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -23,7 +24,7 @@ pub struct Rows {
 pub struct Update<T> {
     /// Whether these rows replace all earlier ones.
     pub is_whole: bool,
-    /// Each row, and whether it still exists.
+    /// Each row, and whether it still exists. A later item replaces an earlier one.
     pub changes: Vec<(T, bool)>,
 }
 
@@ -65,29 +66,45 @@ impl Rows {
         &mut self,
         is_whole: bool,
     ) -> Result<Update<T>, RequestError> {
-        if !is_whole && self.changes.index != 0 {
-            // A failure of this request needs no pause, because the list follows.
-            let mut query = self.changes.clone();
-            query.wait = Duration::from_millis(1);
-            if let Ok(reply) = query.next().await
-                && self.api.hidden_in(&reply) != Hidden::Yes
-                && self.changes.index <= query.index
-                && let Ok(changes) = reply.json::<Vec<Change<T>>>()
-            {
-                self.changes.index = query.index;
-                let row =
-                    |it: Change<T>| it.new.map(|it| (it, true)).or_else(|| Some((it.old?, false)));
-                return Ok(Update {
-                    is_whole: false,
-                    changes: changes.into_iter().filter_map(row).collect(),
-                });
-            }
-        }
-        (self.list.index, self.changes.index) = (0, 0);
+        let start = self.changes.index;
+        let earlier = match self.read_changes().await {
+            Some(changes) if !is_whole => return Ok(Update { is_whole, changes }),
+            earlier => earlier,
+        };
+        // If the list fails, the next call reads these changes again.
+        let end = mem::replace(&mut self.changes.index, start);
+        self.list.index = 0;
         let reply = self.list.next().await?;
         self.api.refuse_hidden(&reply, (self.listed)(&self.name)).await?;
         let rows: Vec<T> = if reply.status == 404 { Vec::new() } else { reply.json()? };
-        self.changes.index = self.list.index;
-        Ok(Update { is_whole: true, changes: rows.into_iter().map(|it| (it, true)).collect() })
+        // Only the changes have the last state of a row that has gone, also while the list was being read.
+        self.changes.index = if earlier.is_some() { end } else { 0 };
+        let later = self.read_changes().await;
+        if later.is_none() {
+            self.changes.index = self.list.index;
+        }
+        let mut changes = earlier.unwrap_or_default();
+        changes.retain(|(_, exists)| !exists);
+        changes.extend(rows.into_iter().map(|it| (it, true)));
+        changes.extend(later.unwrap_or_default());
+        Ok(Update { is_whole: true, changes })
+    }
+
+    /// `None`: the changes are unknown.
+    async fn read_changes<T: DeserializeOwned>(&mut self) -> Option<Vec<(T, bool)>> {
+        if self.changes.index == 0 {
+            return None;
+        }
+        // A failure of this request needs no pause, because the list follows.
+        let mut query = self.changes.clone();
+        query.wait = Duration::from_millis(1);
+        let reply = query.next().await.ok()?;
+        if self.api.hidden_in(&reply) == Hidden::Yes || query.index < self.changes.index {
+            return None;
+        }
+        let changes: Vec<Change<T>> = reply.json().ok()?;
+        self.changes.index = query.index;
+        let row = |it: Change<T>| it.new.map(|it| (it, true)).or_else(|| Some((it.old?, false)));
+        Some(changes.into_iter().filter_map(row).collect())
     }
 }

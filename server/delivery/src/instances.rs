@@ -129,14 +129,8 @@ impl Reports {
     ///
     /// The reports or their keys cannot be read.
     pub async fn update(&mut self, is_whole: bool) -> Result<(), Failure> {
-        // Only the changes have the last report of an instance that is gone.
-        let update = self.rows.next(false).await?;
-        let needs_list = is_whole && !update.is_whole;
-        let mut outdated = self.store(update)?;
-        if needs_list {
-            let update = self.rows.next(true).await?;
-            outdated = self.store(update)?;
-        }
+        let update = self.rows.next(is_whole).await?;
+        let outdated = self.store(update)?;
         if outdated.is_empty() {
             return Ok(());
         }

@@ -13,13 +13,29 @@ pub(super) struct Accepted {
     pub(super) paid_by: &'static str,
 }
 
-pub(super) const ACCEPTED: &[Accepted] = &[Accepted {
-    workload: "restarts",
-    outcomes: &["clock 2 days behind; restart 1: reads of a valid token that fail"],
-    at_most: 100.0,
-    paid_by: "programs whose tokens expire, in an outage and until the clock is right: the agent cannot tell a valid token \
+pub(super) const ACCEPTED: &[Accepted] = &[
+    Accepted {
+        workload: "rollouts/bad values",
+        outcomes: &[
+            "-service, 2 hang and get SIGTERM: time",
+            "-service, 3 hang and get SIGTERM: time",
+            "-service, 3 keep crashing: time",
+            "-service, 3 keep crashing, a dead instance: time",
+            "-verify, 2 hang and get SIGTERM: time",
+            "-verify, 3 hang and get SIGTERM: time",
+        ],
+        at_most: 55.0,
+        paid_by: "users of a value that makes instances restart: -timeout counts from the first restart of the last one, as in a \
+              rolling replacement",
+    },
+    Accepted {
+        workload: "restarts",
+        outcomes: &["clock 2 days behind; restart 1: reads of a valid token that fail"],
+        at_most: 100.0,
+        paid_by: "programs whose tokens expire, in an outage and until the clock is right: the agent cannot tell a valid token \
               from an expired one",
-}];
+    },
+];
 
 #[test]
 fn each_accepted_difference_names_its_outcome_its_size_and_who_pays() {

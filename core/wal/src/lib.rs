@@ -19,8 +19,8 @@
 //! 5. A segment's file is created with its final length. The file and its directory are synced *before*
 //!    the first byte of the log is written to it. Its content does not matter until then: it may be
 //!    zeros or an old segment.
-//! 6. After a failed sync, the content of the disk is unknown. The writer stops, and the next one
-//!    starts with recovery.
+//! 6. After a failed sync, the content of the disk is unknown. The page cache may keep the bytes, although
+//!    no later sync writes them. The writer stops, and the next one starts with recovery.
 //!
 //! # Layout
 //!
@@ -66,7 +66,7 @@
 //!
 //! No later commit protects the last flush, so corruption there looks like a torn tail. Therefore an idle
 //! writer appends an empty batch, which needs no sync: once it is on the disk, it proves that the batches
-//! before it were confirmed.
+//! before it were confirmed. The next segment continues that batch, so the writer syncs it before it starts one.
 //!
 //! | Crash or fault | What recovery finds | Why this is safe |
 //! | --- | --- | --- |
@@ -88,15 +88,23 @@
 //! # Duties of the reader's caller
 //!
 //! 1. Stop if there is [`Damage`]. Its text tells the operator what to do.
-//! 2. Sync the segments before treating recovered data as durable: it may come from the page cache.
+//! 2. Write the bytes from [`Tail::confirmed`] to the end again, and sync them, before treating recovered data
+//!    as durable. They may exist only in the page cache. By assumption 3, equal bytes do no harm.
 //! 3. If the log is torn, remove all segments after the tail's segment before the first append. Remove the
 //!    newest first and confirm each removal, because a log may start with any segment and must not
 //!    start with one of these. Then clear the tail's segment after [`Tail::position`], and sync it.
 //! 4. If there is room, append an empty batch and sync it before relying on recovered data. It proves that
 //!    this data was durable.
+//! 5. Keep a [`Witness`] if the loss of the newest segment must show. Nothing in the other segments proves it.
 //!
 //! Clearing is necessary. The checksums reject a stale frame only if the frames before it have changed. If a
 //! lost frame is written again with the same bytes, the stale frames after it become valid again.
+//!
+//! # The witness
+//!
+//! ```text
+//!   witness  := segment:u64 offset:u64 hard crc:u32      crc: of the bytes before it
+//! ```
 //!
 //! # Snapshot files
 //!
@@ -123,9 +131,11 @@ mod snapshot;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use record::{Entry, HardState, Record};
 pub use recover::{Cause, Damage, Recovered, Recovery, recover};
 pub use segment::{Position, SegmentId};
 pub use snapshot::{Piece, SnapshotReader, SnapshotWriter};
 pub use tail::Tail;
+pub use witness::Witness;

@@ -97,6 +97,11 @@ impl Tail {
         self.synced = self.position;
     }
 
+    /// The position up to which the log is known to be durable.
+    pub const fn confirmed(&self) -> Position {
+        self.synced
+    }
+
     /// Where the next frame goes.
     pub const fn position(&self) -> Position {
         self.position

@@ -26,7 +26,7 @@ use tribune_wal::{Recovered, Recovery, SegmentId};
 
 use crate::disk::lock::Lock;
 use crate::disk::storage::sync_dir;
-use crate::disk::wal::{Event, MappedWal, Options, Wal as _};
+use crate::disk::wal::{Event, Found, Options, Wal as _};
 use crate::disk::{private, raft_log, snapshot};
 
 /// Converts the data directory `dir`. Returns `false` and changes nothing unless it has intact data of format 0
@@ -127,8 +127,8 @@ fn write_snapshot(old: snapshot::Loaded, dir: &Path) -> io::Result<()> {
 
 fn write_log(old: &Recovered, dir: &Path) -> io::Result<()> {
     let (sender, mut events) = mpsc::unbounded_channel();
-    let (mut wal, _) =
-        MappedWal::open(dir, Options::default(), sender).map_err(io::Error::other)?;
+    let opened = Found::read(dir, Options::default()).and_then(|it| it.open(sender));
+    let (mut wal, _) = opened.map_err(io::Error::other)?;
     let mut entries = old.entries.iter().peekable();
     let hard_state = Some(HardState { term: old.hard_state.term, vote: old.hard_state.vote });
     for seq in (1..).map(PersistSeq) {

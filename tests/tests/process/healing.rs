@@ -2,15 +2,20 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
 
 fn start() -> Cluster {
+    start_with(&[])
+}
+
+fn start_with(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
-        let n = cluster.prepare(&["-bootstrap-expect=3"]);
+        let n = cluster.prepare(&[&["-bootstrap-expect=3"], flags].concat());
         cluster.servers[n].limit_memory(512 << 20);
         cluster.servers[n].spawn();
     }
@@ -114,6 +119,72 @@ fn a_server_that_has_lost_an_acknowledged_write_elects_no_leader_without_it() {
 
     cluster.servers[leader].spawn();
     cluster.servers.iter().for_each(wait_for_marker);
+}
+
+/// Writes enough to reach the second segment of a log with [`SMALL_SEGMENTS`].
+fn fill_first_segment(server: &Agent) {
+    for n in 0..4 {
+        assert_eq!(server.put(&format!("/v1/kv/large/{n}"), vec![7; 300_000]).status, 200);
+    }
+}
+
+fn second_segment(server: &Agent) -> PathBuf {
+    server.data().join("raft/wal/0000000000000002.wal")
+}
+
+const SMALL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 1 } }";
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_server_that_has_lost_its_newest_segment_elects_no_leader_without_it_and_is_repaired() {
+    let mut cluster = start_with(&[SMALL_SEGMENTS]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let behind = 3 - leader - follower;
+    fill_first_segment(&cluster.servers[leader]);
+    cluster.servers[behind].kill();
+    assert_eq!(cluster.servers[leader].put("/v1/kv/m", MARKER).status, 200);
+    cluster.servers.iter_mut().for_each(Agent::kill);
+    fs::remove_file(second_segment(&cluster.servers[follower])).unwrap();
+
+    cluster.servers[follower].spawn();
+    let server = &mut cluster.servers[behind];
+    server.spawn();
+    eventually("the server listens", || server.try_call("GET", "/v1/status/leader", b"").is_ok());
+    assert_eq!(server.get("/v1/kv/m").text(), "No cluster leader");
+
+    cluster.servers[leader].spawn();
+    cluster.servers.iter().for_each(wait_for_marker);
+    let mark = cluster.servers[follower].data().join("raft/wal/incomplete");
+    eventually("the repair ends", || !mark.exists());
+    cluster.servers[leader].kill();
+    cluster.wait_until_ready();
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_single_server_that_has_lost_its_newest_segment_names_it_and_changes_nothing() {
+    let mut server =
+        Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", SMALL_SEGMENTS]);
+    fill_first_segment(&server);
+    assert_eq!(server.put("/v1/kv/m", MARKER).status, 200);
+    server.kill();
+    let (segment, moved) = (second_segment(&server), server.dir().join("moved"));
+    fs::rename(&segment, &moved).unwrap();
+    server.spawn();
+    server.expect_log("has lost its end: it reached to 0000000000000002.wal");
+    assert_eq!(server.wait(), Some(1));
+
+    fs::rename(&moved, &segment).unwrap();
+    server.spawn();
+    wait_for_marker(&server);
+
+    // The operator accepts the loss.
+    server.kill();
+    fs::remove_file(&segment).unwrap();
+    fs::remove_file(server.data().join("raft/wal/witness")).unwrap();
+    server.spawn();
+    server.wait_until_ready();
+    assert_eq!(["large/0", "m"].map(|it| server.get(&format!("/v1/kv/{it}")).status), [200, 404]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use tribune_wal::{Position, SegmentId};
+use tribune_wal::{Position, SegmentId, Tail};
 
 use crate::disk::private;
 use crate::platform;
@@ -107,6 +107,17 @@ impl Directory {
     /// Opens the file of an existing segment.
     pub(super) fn file(&self, id: SegmentId) -> io::Result<File> {
         OpenOptions::new().read(true).write(true).open(self.path.join(id.to_string()))
+    }
+
+    /// Writes the last flush of a recovered log again, durably. If that flush has failed, the kernel keeps its pages
+    /// in the cache as if they were on the disk.
+    pub(super) fn rewrite_unconfirmed(&self, tail: &Tail, segment: &dyn Segment) -> io::Result<()> {
+        let end = tail.position();
+        let from = tail.confirmed().max(Position { offset: 0, ..end }).offset;
+        let mut bytes = vec![0; usize::try_from(end.offset - from).map_err(io::Error::other)?];
+        self.file(end.segment)?.read_exact_at(&mut bytes, from)?;
+        segment.write(&bytes, from)?;
+        segment.sync()
     }
 
     /// Fills the segment with zeros after `end`, durably. Otherwise recovery could find an old batch after a

@@ -1,6 +1,5 @@
-//! Opens and recovers a log in a directory.
+//! Opens a log for writing.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,12 +8,12 @@ use std::thread::{self, JoinHandle};
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_wal::{Damage, Recovered, Recovery, SegmentId};
+use tribune_wal::{Damage, Recovered, SegmentId};
 
-use super::device::{Device, Directory};
+use super::device::Device;
 use super::segment_allocator::{SegmentAllocator, Shared, State};
 use super::writer::Writer;
-use super::{Batch, Event, INCOMPLETE, Wal, segment};
+use super::{Batch, Event, Found, INCOMPLETE, WITNESS, Wal};
 use crate::disk::lock::{Lock, LockError};
 use crate::disk::private;
 
@@ -70,44 +69,36 @@ pub enum OpenError {
     },
 }
 
-impl MappedWal {
-    /// Opens or creates the log in `dir`, and returns its content, which is durable. The log sends its
-    /// reports to `events`.
+impl OpenError {
+    /// Returns a function that adds `path` to an error of the system.
+    pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let path = path.to_owned();
+        move |error| Self::Io { path, error }
+    }
+}
+
+impl Found {
+    /// Opens the log for writing, and returns its content, which is durable. The log sends its reports to
+    /// `events`.
     ///
     /// # Errors
     ///
-    /// Another process uses the log, the log is damaged, or the disk fails. An operator has to act.
-    pub fn open(
-        dir: &Path,
-        options: Options,
-        events: UnboundedSender<Event>,
-    ) -> Result<(Self, Recovered), OpenError> {
-        let device = Directory { path: dir.to_owned() };
-        Self::open_with(dir, options, events, Arc::new(device))
+    /// The disk fails.
+    pub fn open(self, events: UnboundedSender<Event>) -> Result<(MappedWal, Recovered), OpenError> {
+        let device = Arc::new(self.files.clone());
+        self.open_with(events, device)
     }
 
-    /// Opens a log like [`Self::open`], and writes through `device`.
+    /// Opens the log like [`Self::open`], and writes through `device`.
     pub(super) fn open_with(
-        dir: &Path,
-        options: Options,
+        self,
         events: UnboundedSender<Event>,
         device: Arc<dyn Device>,
-    ) -> Result<(Self, Recovered), OpenError> {
-        let lock = Lock::acquire(dir)?;
-        let files = Directory { path: dir.to_owned() };
-        let failed = |path: &Path| {
-            let path = path.to_owned();
-            move |error| OpenError::Io { path, error }
-        };
-        make_durable(dir).map_err(failed(dir))?;
-        let ids = files.list().map_err(failed(dir))?;
-        let mut recovered = read(&files, &ids, options)?;
-        if let Some(damage) = recovered.damage {
-            return Err(OpenError::Damaged { dir: dir.to_owned(), damage });
-        }
-
+    ) -> Result<(MappedWal, Recovered), OpenError> {
+        let Self { mut recovered, lost_until, files, ids, options, lock } = self;
+        let (dir, failed) = (files.path.as_path(), OpenError::at);
         let mark = dir.join(INCOMPLETE);
-        if recovered.torn {
+        if recovered.torn || lost_until.is_some() {
             private::create(&mark).and_then(|_| files.sync()).map_err(failed(&mark))?;
         }
         let is_incomplete = mark.try_exists().map_err(failed(&mark))?;
@@ -125,7 +116,6 @@ impl MappedWal {
         if recovered.torn && end.segment != SegmentId(0) {
             files.clear(end).map_err(failed(&dir.join(end.segment.to_string())))?;
         }
-        recovered.tail.synced();
 
         let open = |id| match device.open(id) {
             Ok(segment) => Ok(Some(segment)),
@@ -140,20 +130,29 @@ impl MappedWal {
             ..State::default()
         });
         let segment = open(end.segment)?;
+        if let Some(segment) = &segment {
+            let rewritten = files.rewrite_unconfirmed(&recovered.tail, &**segment);
+            rewritten.map_err(failed(&dir.join(end.segment.to_string())))?;
+        }
+        recovered.tail.synced();
+
         let tail = recovered.tail;
         let mut writer =
             Writer::new(Arc::clone(&shared), events.clone(), options.segment_len, tail, segment);
+        writer.keep_witness(&dir.join(WITNESS), recovered.hard_state);
         writer.confirm_recovered().map_err(failed(&dir.join(end.segment.to_string())))?;
         let path = dir.to_owned();
         let allocator =
             SegmentAllocator { shared: Arc::clone(&shared), device, events, path, full: false };
 
-        let mut wal = Self { shared, threads: Vec::new(), is_incomplete, _lock: lock };
+        let mut wal = MappedWal { shared, threads: Vec::new(), is_incomplete, _lock: lock };
         wal.spawn("wal-writer", move || writer.run()).map_err(failed(dir))?;
         wal.spawn("wal-allocator", move || allocator.run()).map_err(failed(dir))?;
         Ok((wal, recovered))
     }
+}
 
+impl MappedWal {
     fn spawn(&mut self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let thread = thread::Builder::new().name(name.to_owned());
         self.threads.push(thread.spawn(bug::carry(work))?);
@@ -192,29 +191,4 @@ impl Drop for MappedWal {
             _ = thread.join();
         }
     }
-}
-
-/// Makes the entry of `dir` in its parent directory durable, because `dir` may be new.
-fn make_durable(dir: &Path) -> io::Result<()> {
-    let dir = dir.canonicalize()?;
-    fs::File::open(&dir)?.sync_all()?;
-    // If this process may not open a parent directory, it has not created `dir` there.
-    let parents = dir.ancestors().skip(1).take(2).filter_map(|it| fs::File::open(it).ok());
-    parents.into_iter().try_for_each(|it| it.sync_all())
-}
-
-/// Recovers the log from the segments `ids`. None of them is still mapped afterwards.
-fn read(files: &Directory, ids: &[SegmentId], options: Options) -> Result<Recovered, OpenError> {
-    let mut recovery = Recovery::starting_at(options.needed);
-    for &id in ids {
-        let bytes = files.file(id).and_then(|it| segment::map(&it));
-        let bytes = bytes.map_err(|error| {
-            let path = files.path.join(id.to_string());
-            OpenError::Io { path, error }
-        })?;
-        recovery.segment(id, &bytes);
-        recovery.drop_covered(options.covered);
-        recovery.detach();
-    }
-    Ok(recovery.finish())
 }

@@ -19,14 +19,14 @@
 //!
 //! * **Errors are final.** After a failed write or flush, the content of the disk is unknown, and a later
 //!   successful flush proves nothing. The writer reports [`Event::Failed`] and never writes again. The
-//!   process must stop. After a restart, it reads what the disk contains.
+//!   process must stop. After a restart, it writes the last flush again, which may be only in the page cache.
 //! * **A full disk and too many open files are temporary.** These errors occur when the next segment is
 //!   created. No batch is in it yet, so no data is lost, and the log tries again.
 //! * **Dropping the log flushes nothing.** When [`MappedWal`] is dropped, the current flush ends, queued
 //!   batches are lost, and both threads stop. A clean shutdown first waits for its `Persisted` events. The
 //!   simulator runs destructors when it simulates a crash, so a flush in `drop` would hide missing flushes.
 //! * **The log is written with `pwrite` and read through a memory mapping.** Only recovery maps the segments.
-//!   [`MappedWal::open`] unmaps them before it returns, so that old segments use no memory. Writes through a
+//!   [`Found::read`] unmaps them before it returns, so that old segments use no memory. Writes through a
 //!   mapping would be slower, because each page faults again after each flush. A full disk would also end the process with
 //!   a signal instead of an error.
 //! * **Old segments are not reused.** Recovery searches the bytes after the end of the log for commits. A
@@ -38,8 +38,12 @@
 //!   can repair the loss of entries, but not that of a vote.
 //! * **A discarded tail leaves a mark.** It may have had acknowledged entries, so the empty file [`INCOMPLETE`] is
 //!   durable before the tail is cleared. The caller deletes it when Raft has repaired the log.
+//! * **A witness shows a lost end.** After each flush and before its report, the writer overwrites the file
+//!   [`WITNESS`], and does not flush it. A log that ends before its witness gets the mark too, and gets its term and
+//!   vote back. After a power cut, the witness can be as old as the kernel's writeback allows, 30 seconds by default.
 
 mod device;
+mod found;
 mod mapped;
 mod memory;
 mod pace;
@@ -54,6 +58,7 @@ use std::io;
 use tribune_base::id::Index;
 use tribune_wal::Record;
 
+pub use found::Found;
 pub use mapped::{MappedWal, OpenError, Options};
 pub use memory::MemoryWal;
 
@@ -86,6 +91,9 @@ pub enum Event {
 
 /// The file in the directory of a log whose end was discarded.
 pub const INCOMPLETE: &str = "incomplete";
+
+/// The file in the directory of a log that has the end of its last flush.
+pub const WITNESS: &str = "witness";
 
 /// A write-ahead log. No method waits for the disk.
 pub trait Wal: Send {

@@ -3,6 +3,8 @@
 mod device;
 mod disk;
 mod faults;
+mod losses;
+mod power;
 mod speed;
 
 use std::fs;
@@ -16,8 +18,8 @@ use tribune_base::id::{Index, ServerId, Term};
 use tribune_wal::{Entry, HardState, Record, Recovered};
 
 use self::device::{Hook, HookedDevice};
-use super::device::Directory;
-use super::{Batch, Event, MappedWal, OpenError, Options, Wal as _};
+use super::device::{Device, Directory};
+use super::{Batch, Event, Found, MappedWal, OpenError, Options, Wal as _};
 
 /// A directory that is removed after the test.
 struct Dir(PathBuf);
@@ -37,15 +39,19 @@ impl Dir {
 
     fn open_with(&self, options: Options) -> Result<Log, OpenError> {
         let (events, receiver) = unbounded_channel();
-        let (wal, recovered) = MappedWal::open(&self.0, options, events)?;
+        let (wal, recovered) = Found::read(&self.0, options)?.open(events)?;
         Ok(Log { wal, events: receiver, recovered, seq: 0 })
     }
 
     /// Opens the log on a device that calls `hook` before each operation.
     fn open_hooked(&self, hook: Hook) -> Log {
+        self.open_on(HookedDevice { directory: Directory { path: self.0.clone() }, hook })
+    }
+
+    fn open_on(&self, device: impl Device) -> Log {
         let (events, receiver) = unbounded_channel();
-        let device = Arc::new(HookedDevice { directory: Directory { path: self.0.clone() }, hook });
-        let (wal, recovered) = MappedWal::open_with(&self.0, OPTIONS, events, device).unwrap();
+        let found = Found::read(&self.0, OPTIONS).unwrap();
+        let (wal, recovered) = found.open_with(events, Arc::new(device)).unwrap();
         Log { wal, events: receiver, recovered, seq: 0 }
     }
 
@@ -139,6 +145,12 @@ fn copy_dir(from: &Path, to: &Path) {
         // The allocator may rename or remove the file at the same time.
         _ = fs::copy(&path, to.join(path.file_name().unwrap()));
     }
+}
+
+#[track_caller]
+fn wait_until(holds: impl Fn() -> bool) {
+    let mut attempts = (0..60_000).map(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
+    assert!(attempts.any(|()| holds()), "the condition did not hold within a minute");
 }
 
 const OPTIONS: Options = Options { segment_len: 1024, needed: Index(0), covered: Index(0) };

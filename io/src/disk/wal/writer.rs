@@ -1,18 +1,23 @@
 //! The writer thread. Each flush covers all batches that were queued during the previous one.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
+use tracing::warn;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_wal::{Record, SegmentId, Tail};
+use tribune_wal::{HardState, Record, SegmentId, Tail, Witness};
 
 use super::device::Segment;
 use super::segment_allocator::Shared;
 use super::{Batch, Event};
+use crate::disk::private;
 
 /// Appends batches to the log.
 pub(super) struct Writer {
@@ -43,6 +48,11 @@ pub(super) struct Writer {
     /// Whether the log ends with an empty batch, which proves that the batches before it were
     /// confirmed.
     is_confirmed: bool,
+
+    /// The file of the [`Witness`].
+    witness: Option<File>,
+    /// A term and vote that only the witness has. The next batch writes them to the log again.
+    lost_hard_state: Option<HardState>,
 }
 
 /// The next task of the writer.
@@ -75,12 +85,34 @@ impl Writer {
             new_segment: None,
             pending: VecDeque::new(),
             needs_segment: false,
+            witness: None,
+            lost_hard_state: None,
         }
     }
 
-    /// Appends an empty batch and flushes it. Call this before using recovered data. If an earlier flush has
-    /// failed, this data may be only in the page cache. If a power failure then loses it, the empty batch
-    /// makes recovery report damage instead of a torn tail.
+    /// Records the end of each flush in the file `path`. `hard_state` is the last known one.
+    pub(super) fn keep_witness(&mut self, path: &Path, hard_state: HardState) {
+        self.lost_hard_state = Some(hard_state).filter(|it| *it != self.tail.hard_state());
+        match private::open(path) {
+            Ok(file) => self.witness = Some(file),
+            // A server must start on a full disk.
+            Err(error) => {
+                warn!("{}: {error}. A lost end of the log may go unnoticed", path.display());
+            }
+        }
+    }
+
+    /// Overwrites the witness, without a flush. Call this when all batches are durable and the buffer is empty.
+    fn write_witness(&mut self) {
+        let Some(file) = &self.witness else { return };
+        let witness = Witness { end: self.tail.confirmed(), hard_state: self.tail.hard_state() };
+        witness.put(&mut self.buffer);
+        // After an error, the earlier witness is still true.
+        _ = file.write_all_at(&self.buffer, 0);
+        self.buffer.clear();
+    }
+
+    /// Confirms the recovered batches. Call this before using them.
     pub(super) fn confirm_recovered(&mut self) -> io::Result<()> {
         if bug!(W16) {
             return Ok(());
@@ -93,6 +125,10 @@ impl Writer {
     /// Appends an empty batch and flushes it, so that later damage to the log cannot pass for a torn tail.
     fn confirm_durably(&mut self) -> io::Result<()> {
         self.append_empty_batch()?;
+        self.sync_empty_batch()
+    }
+
+    fn sync_empty_batch(&mut self) -> io::Result<()> {
         self.segment.as_ref().map_or(Ok(()), |it| it.sync())?;
         self.tail.synced();
         Ok(())
@@ -152,12 +188,19 @@ impl Writer {
     fn flush(&mut self) -> io::Result<()> {
         self.needs_segment = false;
         while let Some(batch) = self.pending.front_mut() {
+            if let Some(hard_state) = self.lost_hard_state.take() {
+                batch.records.insert(0, Record::HardState(hard_state));
+            }
             self.tail.bridge(&mut batch.records);
             let has_vote = batch.records.iter().any(|it| matches!(it, Record::HardState(_)));
             let reserve = if has_vote || self.has_vote { Tail::batch_len(&[]) } else { 0 };
             let batch_len = Tail::batch_len(&batch.records) + reserve;
             if self.room() < batch_len as u64 {
                 self.write_and_sync()?;
+                // The next segment continues the empty batch of an idle writer.
+                if self.tail.confirmed() < self.tail.position() {
+                    self.sync_empty_batch()?;
+                }
                 if !self.rotate(batch_len) {
                     self.needs_segment = true;
                     self.shared.set_room(0);
@@ -192,6 +235,7 @@ impl Writer {
         self.tail.synced();
         self.is_confirmed = false;
         self.empty_buffer();
+        self.write_witness();
         if std::mem::take(&mut self.has_vote) {
             self.confirm_durably()?;
         }

@@ -9,10 +9,10 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, NodeId};
 use tribune_io::lock::Lock;
 use tribune_io::storage::{FileStorage, SNAPSHOTS};
-use tribune_io::wal::{Event, MappedWal, MemoryWal, Options, Wal};
+use tribune_io::wal::{Event, Found, MappedWal, MemoryWal, Options, WITNESS, Wal};
 use tribune_io::{format0, raft_log, snapshot};
 use tribune_local::{CheckDefinition, ServiceDefinition};
-use tribune_raft::{Payload, SnapshotMeta};
+use tribune_raft::{Configuration, Payload, SnapshotMeta};
 use tribune_state::Format;
 
 use super::{Failed, identity, recovery};
@@ -91,7 +91,7 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let restore = move || chunks.map(snapshot::restore).transpose();
     let store = thread::Builder::new().name("restore".into()).spawn(restore);
     let store = store.map_err(|it| Failed::new("threads cannot be started", it))?;
-    let (wal, raft) = open_log(dir, config, meta, snapshot_len, events)?;
+    let (wal, raft) = open_log(dir, config, node_id, meta, snapshot_len, events)?;
     let store = store.join().unwrap_or_else(|it| panic::resume_unwind(it));
     let store = store.map_err(|it| Failed::new(snapshots.display(), it))?.unwrap_or_default();
     let recover = recovery::read(dir, &raft, node_id)?;
@@ -120,6 +120,7 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
 fn open_log(
     dir: &Path,
     config: &Config,
+    node_id: NodeId,
     meta: Option<SnapshotMeta>,
     snapshot_len: u64,
     events: mpsc::UnboundedSender<Event>,
@@ -129,8 +130,8 @@ fn open_log(
     // Raft compares the last entry of the snapshot with the log. Only followers that lag need earlier ones.
     let needed = Index(covered.saturating_sub(config.raft.trailing_logs));
     let options = Options { needed, covered: Index(covered), segment_len: config.segment_len };
-    let (wal, recovered) =
-        MappedWal::open(&dir.join(LOG), options, events).map_err(|it| in_dir(&it))?;
+    let found = Found::read(&dir.join(LOG), options).map_err(|it| in_dir(&it))?;
+    let recovered = &found.recovered;
     if covered + 1 < recovered.first.0 {
         return Err(in_dir(&format!(
             "the log begins at entry {}, and the newest snapshot ends at {covered}: the entries \
@@ -151,9 +152,40 @@ fn open_log(
         snapshot = covered,
         "state recovered from the data directory"
     );
-    let raft = raft_log::restored(&recovered, meta, snapshot_len).map_err(|it| in_dir(&it))?;
+    let raft = raft_log::restored(recovered, meta, snapshot_len).map_err(|it| in_dir(&it))?;
     check_formats(&raft.entries)?;
+    check_lost_end(&found, &dir.join(LOG), &raft, node_id)?;
+    let (wal, _) = found.open(events).map_err(|it| in_dir(&it))?;
     Ok((wal, raft))
+}
+
+/// Refuses a log that has lost its end, unless it names other voters, with which Raft repairs it.
+fn check_lost_end(
+    found: &Found,
+    log: &Path,
+    raft: &tribune_raft::Restored,
+    id: NodeId,
+) -> Result<(), Failed> {
+    let Some(lost_until) = found.lost_until else { return Ok(()) };
+    if newest_configuration(raft).is_some_and(|it| !it.is_lone_voter(id.into())) {
+        return Ok(());
+    }
+    let why = format!(
+        "the write-ahead log in {} has lost its end: it reached to {lost_until}. Check the disk, and put that file \
+         back. If other servers have a quorum, empty the data directory instead. To start without the lost \
+         writes, delete {}",
+        log.display(),
+        log.join(WITNESS).display()
+    );
+    Err(Failed::new("data_dir", why))
+}
+
+fn newest_configuration(raft: &tribune_raft::Restored) -> Option<&Configuration> {
+    let appended = raft.entries.iter().rev().find_map(|it| match &it.payload {
+        Payload::Configuration(configuration) => Some(&**configuration),
+        Payload::Empty | Payload::Command(_) => None,
+    });
+    appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration))
 }
 
 /// Refuses a data directory that belongs to a server of the original. The agent would otherwise start with
@@ -189,11 +221,7 @@ fn check_formats(entries: &[tribune_raft::Entry]) -> Result<(), Failed> {
 /// Refuses a node id that is not in the restored Raft configuration. Such a server would wait for a leader
 /// forever.
 fn check_membership(raft: &tribune_raft::Restored, id: NodeId) -> Result<(), Failed> {
-    let appended = raft.entries.iter().rev().find_map(|it| match &it.payload {
-        Payload::Configuration(configuration) => Some(&**configuration),
-        Payload::Empty | Payload::Command(_) => None,
-    });
-    let newest = appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration));
+    let newest = newest_configuration(raft);
     let Some(configuration) = newest.filter(|it| !it.is_member(id.into())) else { return Ok(()) };
     let members: Vec<_> = configuration.members().map(|it| NodeId::from(it).to_string()).collect();
     let why = format!(

@@ -236,9 +236,3 @@ fn a_paused_allocator_blocks_neither_writes_nor_removals_nor_the_stop() {
     assert!(!unfinished.exists());
     assert_eq!(dir.open().unwrap().recovered.entries, entries[5..]);
 }
-
-#[track_caller]
-fn wait_until(holds: impl Fn() -> bool) {
-    let mut attempts = (0..60_000).map(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
-    assert!(attempts.any(|()| holds()), "the condition did not hold within a minute");
-}

@@ -20,7 +20,7 @@ fn durable_records_per_second() {
     let root = std::env::var_os("TRIBUNE_WAL_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let dir = Dir(root.join(format!("tribune-wal-speed-{}", std::process::id())));
     let (events, receiver) = unbounded_channel();
-    let (wal, recovered) = MappedWal::open(&dir.0, Options::default(), events).unwrap();
+    let (wal, recovered) = Found::read(&dir.0, Options::default()).unwrap().open(events).unwrap();
     let mut log = Log { wal, events: receiver, recovered, seq: 0 };
     log.write(vec![entry(1)]);
     let mut next = 2;

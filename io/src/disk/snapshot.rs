@@ -178,7 +178,10 @@ pub fn install(dir: &Path, last: LogId) -> io::Result<Store> {
         path.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its file is gone"))?;
     let (_, chunks) = Chunks::open(&path)?.begin(last)?;
     let store = restore(chunks)?;
-    File::open(&path)?.sync_all()?;
+    File::open(&path)?.sync_all().inspect_err(|_| {
+        // A second flush would succeed without writing the pages that this one has lost.
+        _ = fs::remove_file(dir.join(RECEIVED));
+    })?;
     publish(dir, &path, last)?;
     Ok(store)
 }

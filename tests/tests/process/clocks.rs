@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, Response, eventually};
+use tribune_tests::disk::SmallDisk;
 
 /// Prepares an agent whose clock is ahead by `offset`, such as `+30m`.
 fn prepare(name: &str, offset: &str, flags: &[&str]) -> Agent {
@@ -158,4 +159,39 @@ fn agents_connect_again_after_all_clocks_were_days_ahead() {
         agent.spawn();
     }
     clients.iter().for_each(|it| cluster.wait_for(it));
+}
+
+#[test]
+#[ignore = "needs libfaketime and root: use .ci/run processes"]
+fn a_client_agent_with_a_full_disk_uses_its_new_certificates_and_saves_them_later() {
+    let mut cluster = Secure::start(&["+0"]);
+    cluster.wait_for(&cluster.servers[0]);
+    let created = cluster.servers[0].cli(&["join-token", "create", "-token", &cluster.token]);
+    let token = format!("-join-token={}", String::from_utf8(created.stdout).unwrap().trim());
+    let join = format!("-retry-join={}", cluster.servers[0].lan);
+    let mut client = prepare("c1", "+0", &[&token, &join]);
+    let disk = SmallDisk::mount(client.data(), 1 << 20);
+    client.spawn();
+    cluster.wait_for(&client);
+    let file = client.data().join("tls/identity.json");
+    let first = fs::read(&file).unwrap();
+
+    disk.fill();
+    for offset in ["+40h", "+80h"] {
+        let warnings = || client.log().matches("cannot save it yet").count();
+        let before = warnings();
+        [&cluster.servers[0], &client].iter().for_each(|it| set_clock(it, offset));
+        eventually("the agent renews", || before < warnings());
+    }
+    // The saved certificate has expired, and a new connection needs a valid one.
+    cluster.servers[0].kill();
+    cluster.servers[0].spawn();
+    cluster.wait_for(&client);
+    client.kill();
+    client.spawn();
+    cluster.wait_for(&client);
+
+    assert_eq!(fs::read(&file).unwrap(), first);
+    disk.free();
+    eventually("the agent saves its certificate", || fs::read(&file).unwrap() != first);
 }

@@ -10,7 +10,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 use tribune_core::join::Source;
 use tribune_core::security::renewal::{
-    Applicant, Application, ApplicationStep, Due, Renewal, gossip_changes,
+    Applicant, Application, ApplicationStep, Due, Renewal, Standing, gossip_changes,
 };
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::clock;
@@ -109,52 +109,69 @@ impl Credentials {
     /// Renews the certificate of this client agent whenever that is due.
     pub(super) async fn renew_certificate(self, agent: AgentHandle) {
         let mut identity = self.store.identity().expect("the file was read at the start");
+        let (mut standing, mut is_saved) = (identity.standing(), true);
         let mut renewal = Renewal::default();
         loop {
             sleep(renewal.pause()).await;
+            if !is_saved && self.save(&identity).is_ok() {
+                info!("saved the certificate of this agent");
+                (standing, is_saved) = (identity.standing(), true);
+            }
             let Ok(Reply::Servers(servers)) = agent.submit(Call::Servers).await else { continue };
-            let (expires, standing) =
-                (agent.view().tls.expires.unwrap_or_default(), identity.standing());
+            let expires = agent.view().tls.expires.unwrap_or_default();
             let Some(due) =
                 renewal.check(self.node.id, &standing, &servers, (expires, clock::wall()))
             else {
                 continue;
             };
-            match self.renew(&agent, &identity, due).await {
-                Ok(renewed) => {
-                    info!(version = renewed.version, "renewed the certificate of this agent");
-                    renewal.on_renewed(&standing, &renewed.standing());
-                    identity = renewed;
-                }
+            match self.renew(&agent, &identity, &standing, due).await {
+                Ok(renewed) => identity = renewed,
                 Err(error) => {
                     warn!(%expires, "cannot renew the certificate of this agent: {error}");
+                    continue;
                 }
+            }
+            let saved = self.save(&identity);
+            is_saved = saved.is_ok();
+            info!(version = identity.version, "renewed the certificate of this agent");
+            if let Err(error) = saved {
+                warn!("the agent uses its new certificate, but cannot save it yet: {error}");
+            } else {
+                renewal.on_renewed(&standing, &identity.standing());
+                standing = identity.standing();
             }
         }
     }
 
+    fn save(&self, identity: &Identity) -> Result<(), Failed> {
+        block_in_place(|| self.store.write_identity(identity))
+    }
+
+    /// Gets a certificate and uses it. `standing` is the saved one: if the agent confirmed keys that it has only in
+    /// memory, their rotation could end, and after a restart it would trust only a retired authority.
     async fn renew(
         &self,
         agent: &AgentHandle,
         previous: &Identity,
+        standing: &Standing,
         due: Due,
     ) -> Result<Identity, Failed> {
-        let (is_alone, standing) = (due == Due::Alone, previous.standing());
+        let is_alone = due == Due::Alone;
         let servers = match due {
             Due::Pool(servers) => servers,
             Due::Alone => standing.servers_after(Pool::all(&self.config)[0].addresses().await),
         };
         let files = self.state().configured.rpc.1.clone();
         let courier = Courier::new(&self.config, self.node.clone(), files);
-        let application = courier.applicant.clone().renew(&standing, servers);
+        let application = courier.applicant.clone().renew(standing, servers);
         let (identity, grant) = courier.deliver(application, Some(previous)).await?;
         let issued = identity.material()?;
-        block_in_place(|| self.store.write_identity(&identity))?;
         self.update(|it| it.issued = issued)?;
         if is_alone {
-            block_in_place(|| self.replace_gossip_keys(&grant.lan_keys))
-                .map_err(|it| Failed::new("encrypt", it))?;
-            // If this fails, the agent is still alone and tries again.
+            // If one of these fails, the agent is still alone and tries again.
+            if let Err(error) = block_in_place(|| self.replace_gossip_keys(&grant.lan_keys)) {
+                warn!("cannot take the gossip keys of the cluster: {error}");
+            }
             _ = agent.submit(Source::Stored.call(PoolKind::Lan, identity.servers.clone())).await;
         }
         Ok(identity)

@@ -175,7 +175,7 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
         let application = courier.applicant.clone().resume(&standing, servers, times);
         // After a failure, the running agent tries again and logs the reason.
         if let Ok((renewed, _)) = courier.deliver(application, Some(&identity)).await {
-            store.write_identity(&renewed)?;
+            _ = store.write_identity(&renewed);
         }
     }
     Ok(())

@@ -552,6 +552,7 @@ impl From<RegisterError> for Error {
             | RegisterError::MissingCheckName
             | RegisterError::CheckStatus
             | RegisterError::Check(_)
+            | RegisterError::ReservedCheck(_)
             | RegisterError::RemoteScripts
             | RegisterError::LocalScripts
             | RegisterError::UnknownService(_) => Self::bad(error.to_string()),

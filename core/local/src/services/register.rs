@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use tribune_base::text::is_dns_label;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::catalog::NODE_MAINTENANCE;
+use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, is_reserved_check};
 use tribune_state::{Check, Status};
 
 use super::LocalServices;
@@ -42,6 +42,10 @@ pub enum RegisterError {
     /// The definition of the check is invalid.
     #[error("Invalid check: {0}")]
     Check(#[from] InvalidCheck),
+
+    /// The check would replace the one that tells whether the node is alive or in maintenance.
+    #[error("Invalid check: the id {0:?} is reserved for another check. Choose another one")]
+    ReservedCheck(String),
 
     /// Requests may not register checks that start programs.
     #[error(
@@ -301,6 +305,14 @@ impl LocalServices {
         definition: &CheckDefinition,
         origin: Origin,
     ) -> Result<CheckKind, RegisterError> {
+        let (id, service) = (definition.id(), &definition.service_id);
+        let is_reserved =
+            id == SERF_HEALTH || !service.is_empty() && is_reserved_check(id, service);
+        // Without a check that it was saved with, a service would count as passing.
+        let is_saved = self.is_restoring && origin != Origin::Config;
+        if is_reserved && !is_saved {
+            return Err(RegisterError::ReservedCheck(id.to_owned()));
+        }
         let kind = definition.kind(self.config.output_max)?;
         if let CheckKind::Alias { node, .. } = &kind
             && !node.is_empty()

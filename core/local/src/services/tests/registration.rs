@@ -31,6 +31,27 @@ fn rows_have_the_values_that_follow_from_the_definition() {
 }
 
 #[test]
+fn no_check_replaces_those_for_the_liveness_and_the_maintenance_of_the_node() {
+    let mut agent = TestAgent::new();
+    for id in ["serfHealth", "_node_maintenance", "_service_maintenance:db"] {
+        let body = format!(r#"{{"Name":"web","Check":{{"CheckID":"{id}","TTL":"1h"}}}}"#);
+        let service = ServiceDefinition::from_json(body.as_bytes()).unwrap();
+        let refusal = agent.local.register_service(agent.now, service, Origin::Api, false);
+        assert_eq!(refusal, Err(RegisterError::ReservedCheck(id.into())));
+    }
+    let check = CheckDefinition::from_json(br#"{"Name":"serfHealth","TTL":"1h"}"#).unwrap();
+    let refusal = agent.local.register_check(agent.now, check, Origin::Api);
+    assert_eq!(refusal, Err(RegisterError::ReservedCheck("serfHealth".into())));
+    assert_eq!((agent.local.services().count(), agent.local.checks().count()), (0, 0));
+
+    agent.register_service(
+        r#"{"Name":"web","Check":{"CheckID":"_service_maintenance:web","TTL":"1h"}}"#,
+    );
+    agent.register_check(r#"{"Name":"_node_maintenance","TTL":"1h"}"#);
+    assert_eq!(agent.local.checks().count(), 2);
+}
+
+#[test]
 fn other_checks_of_a_service_stay_unless_all_are_replaced() {
     let mut agent = TestAgent::new();
     agent.register_service(

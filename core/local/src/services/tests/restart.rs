@@ -39,6 +39,17 @@ fn registrations_survive_a_restart() {
 }
 
 #[test]
+fn a_saved_check_with_a_reserved_id_stays_with_its_service() {
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Check":{"CheckID":"otherCheck","TTL":"30s"}}"#);
+    for bytes in before.files.values_mut() {
+        *bytes = str::from_utf8(bytes).unwrap().replace("otherCheck", "serfHealth").into();
+    }
+    let after = restart(&before, 1, &[], &[]);
+    assert_eq!(after.local.check("serfHealth").unwrap().service_id, "web");
+}
+
+#[test]
 fn deregistration_removes_all_files_of_a_service() {
     let mut before = TestAgent::new();
     before.register_service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);

@@ -39,8 +39,9 @@ fn the_package_has_the_notices_and_changes_the_meaning_of_locks_only_in_a_new_in
     let data = "mkdir /var/lib/tribune; touch /var/lib/tribune/node-id";
     let own = "mkdir /etc/tribune.d; echo acquire_ignores_wait = false > /etc/tribune.d/agent.hcl";
     let purge = "dpkg --purge tribune >&2";
-    let cases: [(&str, &[&str], bool); 8] = [
+    let cases: [(&str, &[&str], bool); 9] = [
         ("a new installation", &[], true),
+        ("one with a disk of its own", &["mkdir -p /var/lib/tribune/lost+found"], true),
         ("its upgrade", &["install 1"], true),
         ("a purge that keeps its data", &["install 1", data, purge], true),
         ("a purge of an earlier one without data", &[earlier, purge], true),

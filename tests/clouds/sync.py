@@ -6,6 +6,8 @@ from common import *
 require_own_network()
 history, oldest, is_down, cluster_id, changed = [], 0, False, "first", threading.Condition()
 accepted, throttled = "one", None
+# The credential of each attempt. An attempt begins with a request for kube-system.
+attempts = []
 
 
 def put(kind, name, annotations={}, **fields):
@@ -45,9 +47,10 @@ def api(it):
         return 429, "", ("Retry-After", "4")
     if is_down:
         return 503, "the API server is down"
-    if it.headers["Authorization"] != f"Bearer {accepted}":
+    if not it.headers["Authorization"].startswith(f"Bearer {accepted}."):
         return 401, "Unauthorized"
     if kind == "kube-system":
+        attempts.append(it.headers["Authorization"])
         return 200, json.dumps({"metadata": {"uid": cluster_id}})
     if "watch" in it.query:
         return 200, events(kind, int(it.query["resourceVersion"]))
@@ -70,7 +73,7 @@ os.environ["CONSUL_HTTP_ADDR"] = "127.0.0.1:8500"
 token = new_token("-policy-name=sync", "-http-addr=127.0.1.1:8500")
 os.chmod(write("plugin", """#!/bin/sh
 echo "$1 $PROFILE $KUBERNETES_EXEC_INFO" >> runs
-printf '{"kind": "ExecCredential", "status": {"token": "%s", "expirationTimestamp": "%s"}}' $(cat credential)"""), 0o755)
+printf '{"kind": "ExecCredential", "status": {"token": "%s.'$$'", "expirationTimestamp": "%s"}}' $(cat credential)"""), 0o755)
 write("credential", "one 2999-01-01T00:00:00Z")
 plugin = {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "./plugin", "args": ["get-token"],
           "env": [{"name": "PROFILE", "value": "prod"}], "provideClusterInfo": True}
@@ -164,7 +167,8 @@ status(2, "belongs to another cluster")
 assert found("web-shop") == {1, 5}
 cluster_id = "first"
 eventually("it has the change whose version it had passed", lambda: found("web-shop") == {1, 30})
-assert 4 < len(read("runs").splitlines()), "an expired credential was used again"
+expired = [it for it in attempts if it.startswith("Bearer two.")]
+assert 2 <= len(expired) == len(set(expired)), f"an expired credential was used again: {expired}"
 
 print("a new sync takes over, and a frozen one can no longer write")
 first.send_signal(signal.SIGSTOP)

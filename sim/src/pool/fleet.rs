@@ -1,5 +1,6 @@
 //! GO-9 to GO-13: pools of servers and clients, in networks that separate the clients.
 
+use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -191,6 +192,10 @@ impl Run {
     /// For a short time, the servers reach each other, but no client.
     fn cut_off_servers(&mut self) {
         let (servers, clients) = (self.fleet.servers.clone(), self.fleet.clients.clone());
+        // A verification whose last ping was lost would go on in the cut, and needs no witness.
+        let loss = mem::take(&mut self.fleet.network.faults.loss);
+        self.fleet.network.run(Duration::from_secs(2));
+        self.fleet.network.faults.loss = loss;
         servers.for_each(|it| self.cut(it, clients.clone()));
         self.fleet.network.run(Duration::from_millis(10));
         let (start, length) = (self.fleet.network.now(), 5 + self.below(16) as u64);

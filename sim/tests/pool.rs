@@ -30,7 +30,8 @@ fn no_seed_breaks_an_invariant() {
 
 #[test]
 fn servers_keep_the_clients_that_they_reach_and_fail_the_others() {
-    let seeds = 0..depth::seeds(100);
+    // In the last one, a blocked client misses a refutation just before it loses all servers.
+    let seeds = (0..depth::seeds(100)).chain([1_181]);
     let failed: Vec<_> = seeds.filter_map(|seed| Some((seed, fleet::run(seed)?))).collect();
     assert!(failed.is_empty(), "{failed:#?}");
 }

@@ -6,7 +6,8 @@
 //! * It compares its members with a server every few seconds, and takes that server's word for failures.
 //! * It declares no client dead that has never answered it directly. Without servers, it could not tell.
 //!
-//! It still notices the deaths of the clients that it reaches.
+//! It still notices the deaths of the clients that it reaches. It may have missed a refutation, so it tells a suspected
+//! member directly before it declares the death.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,8 +23,8 @@ use crate::pool::Pool;
 /// What a member knows about the network between clients.
 #[derive(Debug, Default)]
 pub(crate) struct Reachability {
-    /// One bit for each of the last probes that a client has answered. Set: neither a packet nor a stream has reached
-    /// that client directly.
+    /// One bit for each of the last probes of a client that has answered, or is out of sight. Set: neither a packet nor
+    /// a stream has reached that client directly.
     history: u16,
     /// The probes that were answered through others, and whose streams have not ended.
     relayed: BTreeSet<u64>,
@@ -78,6 +79,13 @@ impl Pool {
     /// The stream of the probe `seq` has ended.
     pub(crate) fn on_probe_stream_ended(&mut self, slot: Slot, seq: u64, is_answered: bool) {
         if self.reachability.relayed.remove(&seq) && !is_answered {
+            self.on_blocked_path(slot);
+        }
+    }
+
+    /// No member has answered a probe. Blocked probes end so while this member has not noticed the loss of its servers.
+    pub(crate) fn on_failed_probe(&mut self, slot: Slot) {
+        if self.is_out_of_sight(slot) {
             self.on_blocked_path(slot);
         }
     }

@@ -178,6 +178,7 @@ impl Pool {
         let same = self.members.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
         if same {
             self.set_silent(probe.slot, true);
+            self.on_failed_probe(probe.slot);
             self.witness_silence(probe.slot);
         }
     }

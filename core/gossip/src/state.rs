@@ -269,6 +269,13 @@ impl Pool {
         (*state == State::Suspect).then_some(Message::Suspect(message))
     }
 
+    /// A member that runs answers with its refutation.
+    pub(crate) fn tell_suspected_member(&mut self, slot: Slot) {
+        if let Some(message) = self.suspect_message(slot) {
+            self.send_alone(self.members.get(slot).member.addr, &[message]);
+        }
+    }
+
     /// Tells the servers that a member is suspected, as hearsay. One that reaches it makes it refute.
     pub(crate) fn remind_servers(&mut self, slot: Slot) {
         let name = &self.members.get(slot).member.name;
@@ -298,6 +305,15 @@ impl Pool {
                 let again = self.now + self.config.suspicion_min(self.members.live());
                 self.set_suspicion_deadline(slot, again);
                 self.remind_servers(slot);
+                continue;
+            }
+            if self.is_blocked()
+                && let Some(suspicion) = self.suspicions.get_mut(&slot)
+                && suspicion.reminders < REMINDERS
+            {
+                suspicion.reminders += 1;
+                self.set_suspicion_deadline(slot, self.now + self.config.probe_timeout / REMINDERS);
+                self.tell_suspected_member(slot);
                 continue;
             }
             let Member { name, incarnation, .. } = &self.members.get(slot).member;
@@ -466,6 +482,9 @@ pub(crate) fn alive(member: &Member) -> Alive {
     let (name, tags) = (Text::from(&**name), cbor::encode(tags));
     Alive { incarnation: *incarnation, name, id: *id, addr: *addr, tags }
 }
+
+/// How often a blocked client tells a member of its suspicion, before it declares the death. A packet may be lost.
+const REMINDERS: u32 = 3;
 
 /// Agents of one kind have equal tags, and there are few kinds.
 const TAGS_SEEN_MAX: usize = 16;

@@ -19,6 +19,8 @@ pub(crate) struct Suspicion {
     /// The witness with which it has begun.
     first: Option<u64>,
     deadline: Instant,
+    /// How often the member was told directly after the timeout.
+    pub(crate) reminders: u32,
 }
 
 impl Suspicion {
@@ -32,7 +34,8 @@ impl Suspicion {
         max: Duration,
     ) -> Self {
         let deadline = now + if wanted == 0 { min } else { max };
-        Self { start: now, min, max, wanted, witnesses: Vec::from_iter(first), first, deadline }
+        let witnesses = Vec::from_iter(first);
+        Self { start: now, min, max, wanted, witnesses, first, deadline, reminders: 0 }
     }
 
     /// Counts a witness. Returns whether it is new, so that it has to be spread.

@@ -23,7 +23,8 @@
 //! of thousands of members fills for minutes.
 //!
 //! **No client fails sooner than without servers.** The rounds add no witness to a suspicion. Servers that have lost
-//! their link to many clients learn of each other's failed probes only by gossip, as all members would.
+//! their link to many clients learn of each other's failed probes only by gossip, as all members would. The exception
+//! is a client that has just refuted, and not answered since: by 4, it becomes unreachable.
 //!
 //! **A client that only a cut-off server reaches is unreachable for the others.** That server can spread the client's
 //! refutations, but by 4 these do not count as answers.
@@ -134,11 +135,8 @@ impl Pool {
             self.schedule_first_round(slot, self.now);
         }
         // A server may not hear of it in time, while the queues are full.
-        if !self.members.is_server(self.me)
-            && self.members.is_server(slot)
-            && let Some(message) = self.suspect_message(slot)
-        {
-            self.send_alone(self.members.get(slot).member.addr, &[message]);
+        if !self.members.is_server(self.me) && self.members.is_server(slot) {
+            self.tell_suspected_member(slot);
         }
     }
 

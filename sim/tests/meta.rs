@@ -7,7 +7,7 @@ use std::process::Command;
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn a_seed_gives_the_same_run_in_two_processes() {
-    let sim = std::env::current_exe().unwrap().parent().unwrap().with_file_name("sim");
+    let sim = std::env::var_os("CARGO_BIN_EXE_sim").unwrap();
     let seeds = tribune_sim::depth::seeds(10).to_string();
     let output = Command::new(sim).args(["meta", "--seeds", &seeds]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -185,7 +185,7 @@ fn read_headers(pairs: &[(String, String)]) -> Result<HeaderMap, String> {
         let invalid_name = |_| format!("net/http: invalid header field name {name:?}");
         let invalid_value = |_| format!("net/http: invalid header field value for {name:?}");
         let parsed = HeaderName::from_bytes(name.as_bytes()).map_err(invalid_name)?;
-        headers.append(parsed, HeaderValue::from_str(value).map_err(invalid_value)?);
+        headers.append(parsed, HeaderValue::from_bytes(value.as_bytes()).map_err(invalid_value)?);
     }
     // The length of the body determines it.
     headers.remove(header::CONTENT_LENGTH);

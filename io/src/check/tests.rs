@@ -118,7 +118,7 @@ async fn a_request_has_the_method_headers_and_body_of_the_check() {
     let CheckSpec::Http { method, headers, body, .. } = &mut spec else { unreachable!() };
     *method = "PUT".into();
     *body = "ping".into();
-    let pairs = [("X-A", "1"), ("X-A", "2"), ("Host", "web"), ("User-Agent", "mine")];
+    let pairs = [("X-A", "1"), ("X-A", "Zürich"), ("Host", "web"), ("User-Agent", "mine")];
     *headers = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
     assert_eq!(run(&spec, TIMEOUT).await.status, Status::Passing);
 
@@ -127,7 +127,7 @@ async fn a_request_has_the_method_headers_and_body_of_the_check() {
         request.starts_with("PUT / HTTP/1.1\r\n") && request.ends_with("\r\n\r\nping"),
         "{request}"
     );
-    for field in ["Host: web", "User-Agent: mine", "X-A: 1", "X-A: 2", "Content-Length: 4"] {
+    for field in ["Host: web", "User-Agent: mine", "X-A: 1", "X-A: Zürich", "Content-Length: 4"] {
         assert!(request.contains(&format!("{field}\r\n")), "{field} in {request}");
     }
     assert!(request.contains("Authorization: Basic dXNlcjp3b3Jk\r\n"), "{request}");

@@ -266,10 +266,11 @@ impl ApiClient {
 
     fn build<B>(&self, method: &Method, uri: &str, body: B) -> Result<Request<B>, String> {
         let mut request = Request::builder().method(method).uri(uri);
-        request = request.header("Host", self.endpoint.host()).header("User-Agent", AGENT);
+        request =
+            request.header("Host", self.endpoint.host().as_bytes()).header("User-Agent", AGENT);
         for (name, value) in &self.headers {
             let current = (*name == TOKEN).then(|| self.token_from_file()).flatten();
-            request = request.header(*name, current.as_ref().map_or(value, |it| &it.0));
+            request = request.header(*name, current.as_ref().map_or(value, |it| &it.0).as_bytes());
         }
         request.body(body).map_err(|error| error.to_string())
     }
@@ -495,4 +496,15 @@ fn uris_are_encoded_with_parameters_sorted_by_name() {
     let query = [("separator", "/"), ("keys", ""), ("node-meta", "b:1"), ("node-meta", "a b")];
     let want = "/v1/kv/a%20b/%C3%A4?keys=&node-meta=b%3A1&node-meta=a%20b&separator=%2F";
     assert_eq!(uri("/v1/kv/a b/ä", query.into_iter()), want);
+}
+
+#[test]
+fn a_token_may_have_any_letter_but_no_line_break() {
+    let request_with = |token: &str| {
+        let mut client = ApiClient::new(Endpoint::Tcp("agent:8500".to_owned()));
+        client.headers.push((TOKEN, token.to_owned()));
+        client.build(&Method::GET, "/", ())
+    };
+    assert_eq!(request_with("clé").unwrap().headers()[TOKEN], "clé");
+    assert!(request_with("a\r\nX-A: 1").is_err());
 }

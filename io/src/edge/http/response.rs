@@ -112,7 +112,8 @@ impl Headers {
 
     /// Adds a header, or replaces the one with this name. One that would break the response is left out.
     fn set(&mut self, name: &str, value: &str) {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+        if let Ok(name) = HeaderName::try_from(name)
+            && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
             && ![CONTENT_LENGTH, TRANSFER_ENCODING].contains(&name)
         {
             self.0.insert(name, value);

@@ -162,7 +162,7 @@ async fn configured_headers_replace_others_but_cannot_break_a_response() {
     let headers = [
         ("VARY", "Origin"),
         ("x-API-é", "1"),
-        ("x-API-2", "1"),
+        ("x-API-2", "é"),
         ("A", "\r\n"),
         ("Content-Length", "1"),
     ];
@@ -171,7 +171,7 @@ async fn configured_headers_replace_others_but_cannot_break_a_response() {
     let (start, date) = text.strip_suffix("||…").unwrap().split_once("|Date: ").unwrap();
     assert!(
         start.contains("|Vary: Origin|")
-            && start.ends_with("|X-Consul-Lastcontact: 0|X-Api-2: 1|Content-Length: 0"),
+            && start.ends_with("|X-Consul-Lastcontact: 0|X-Api-2: é|Content-Length: 0"),
         "{text}"
     );
     assert!(!start.contains("Accept-Encoding"), "{text}");

@@ -1,7 +1,6 @@
 //! The frames of a connection. A frame has the length of its payload and a checksum.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -97,10 +96,10 @@ impl Payload {
 }
 
 impl Write for Payload {
-    type Error = Infallible;
+    type Error = !;
 
     #[inline]
-    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), !> {
         if bytes.len() < self.last.capacity().wrapping_sub(self.last.len()) {
             self.last.extend_from_slice(bytes);
         } else {

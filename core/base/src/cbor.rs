@@ -55,7 +55,7 @@ pub fn encode_to(buf: &mut Vec<u8>, value: &impl Encode<()>) {
 struct Appender<'a>(&'a mut Vec<u8>);
 
 impl minicbor::encode::Write for Appender<'_> {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {

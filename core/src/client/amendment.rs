@@ -107,7 +107,7 @@ impl Knowledge<'_> {
             amendment.failed.clear();
             return Amended { amendment, rows, before_failures: None };
         }
-        Amended { amendment, rows: failed, before_failures: Some(rows).filter(|_| is_careful) }
+        Amended { amendment, rows: failed, before_failures: is_careful.then_some(rows) }
     }
 }
 

@@ -286,7 +286,7 @@ impl Rendered {
 
     fn take(&self, len: usize) -> bool {
         let fits = |it: usize| Some(it + len).filter(|it| *it <= self.len_max.load(Relaxed));
-        let is_taken = self.len.fetch_update(Relaxed, Relaxed, fits).is_ok();
+        let is_taken = self.len.try_update(Relaxed, Relaxed, fits).is_ok();
         self.is_full.fetch_or(!is_taken, Relaxed);
         is_taken
     }

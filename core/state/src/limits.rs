@@ -4,8 +4,6 @@
 
 mod fields;
 
-use std::convert::Infallible;
-
 use minicbor::Encode;
 use minicbor::encode::Write;
 
@@ -198,9 +196,9 @@ fn visit(value: &impl Encode<()>, on_part: impl FnMut(&[u8])) {
     struct Parts<F>(F);
 
     impl<F: FnMut(&[u8])> Write for Parts<F> {
-        type Error = Infallible;
+        type Error = !;
 
-        fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        fn write_all(&mut self, bytes: &[u8]) -> Result<(), !> {
             self.0(bytes);
             Ok(())
         }

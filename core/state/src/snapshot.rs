@@ -16,7 +16,6 @@
 
 mod kept;
 
-use std::convert::Infallible;
 use std::{iter, mem};
 
 use bytes::Bytes;
@@ -111,7 +110,7 @@ impl Snapshot {
         let mut chunks = Vec::new();
         let Ok(()) = self.save(|chunk| {
             chunks.push(Bytes::copy_from_slice(chunk));
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         chunks
     }
@@ -121,7 +120,7 @@ impl Snapshot {
         let mut digest = 0;
         let Ok(()) = self.save(|chunk| {
             digest = mix(digest, chunk);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         digest
     }

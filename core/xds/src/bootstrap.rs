@@ -44,7 +44,7 @@ impl<'a> Address<'a> {
     /// Parses `HOST:PORT`, or `unix://` and a path.
     pub fn parse(text: &'a str) -> Option<Self> {
         if let Some(path) = text.strip_prefix("unix://") {
-            return Some(Self::Unix(path)).filter(|_| !path.is_empty());
+            return (!path.is_empty()).then_some(Self::Unix(path));
         }
         let (host, port) =
             text.rsplit_once(':').filter(|it| !it.0.is_empty() && !it.0.contains('/'))?;

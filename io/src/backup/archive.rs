@@ -9,7 +9,6 @@
 //! The original's backups have the same files, so its command line can verify these. The content of
 //! `state.bin` differs.
 
-use std::convert::Infallible;
 use std::io::{self, Read, Write};
 
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
@@ -113,7 +112,7 @@ impl Backup {
         let mut size = 0;
         let Ok(()) = self.state.save(|chunk| {
             size += (size_of::<u32>() + chunk.len()) as u64;
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         let (index, term) = (self.state.index().0, self.term.0);
         Meta {

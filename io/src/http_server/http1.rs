@@ -1,6 +1,5 @@
 //! HTTP/1.0 and HTTP/1.1.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -55,7 +54,7 @@ async fn answer_all(
                 let _open = &open;
                 error
             };
-            Ok::<_, Infallible>(response.map(|it| it.map_err(keep_open)))
+            Ok::<_, !>(response.map(|it| it.map_err(keep_open)))
         }
     });
     let mut connection = pin!(

@@ -1,7 +1,6 @@
 //! HTTP/2. Each stream has a task and a reservation, and ends by itself if its client does not read it.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -89,7 +88,7 @@ impl Streams {
         &self,
         settings: &Connection<'_>,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response<Chunked>, Infallible>> + use<> {
+    ) -> impl Future<Output = Result<Response<Chunked>, !>> + use<> {
         let (body, budget) = (request.body(), settings.budget);
         let body_len = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
         let window = body_len.unwrap_or(u64::MAX).min(WINDOW.into()) as usize;

@@ -13,7 +13,6 @@ mod read_ahead;
 mod socket;
 mod upload;
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -67,7 +66,7 @@ pub(crate) struct Connection<'a> {
 
 /// A request in progress. Dropping it cancels the request.
 pub(crate) struct ResponseFuture {
-    pub(crate) response: Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>,
+    pub(crate) response: Pin<Box<dyn Future<Output = Result<Response<Body>, !>> + Send>>,
     /// Whether it may wait for long. Such a request ends soon after the input of its client.
     pub(crate) may_wait: bool,
 }

@@ -159,7 +159,7 @@ impl ChangeStream {
                     piece
                 }
                 now = self.detect_buffering() => {
-                    self.transport = Transport::Queries(Some(now).filter(|_| self.events.id.is_none()));
+                    self.transport = Transport::Queries(self.events.id.is_none().then_some(now));
                     self.events.id.get_or_insert_with(|| now.to_string());
                     self.has_fallen_back = true;
                     return Ok(Vec::new());

@@ -213,7 +213,7 @@ impl ProcessGroup {
                     _ = self.leader.wait(), if has_leader => {}
                     () = sleep(POLL_INTERVAL), if step == Step::Poll || !self.held.is_empty() => {}
                     () = sleep(DOZE_INTERVAL), if step == Step::Doze => {}
-                    never = Terminal::serve(self.terminal.as_mut()) => match never {},
+                    never = Terminal::serve(self.terminal.as_mut()) => never,
                 },
             }
         }

@@ -6,7 +6,6 @@ mod status;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -108,7 +107,7 @@ pub async fn run_with(
     let result = tokio::select! {
         () = stop => Ok(()),
         error = sync.run() => Err(error),
-        never = probe::serve(listener, || is_working.get()) => match never {},
+        never = probe::serve(listener, || is_working.get()) => never,
     };
     if let Some(session) = sync.session {
         _ = timeout(Duration::from_secs(3), session.destroy()).await;
@@ -135,7 +134,7 @@ impl Sync<'_> {
         }
     }
 
-    async fn term(&mut self) -> Result<Infallible, Ended> {
+    async fn term(&mut self) -> Result<!, Ended> {
         let (lock, cluster) = self.acquire().await?;
         (self.log)(&format!("This sync now writes the node {}.", lock.node));
         let session = self.session.as_ref().expect("it holds the lock");
@@ -158,12 +157,12 @@ impl Sync<'_> {
         };
         tokio::select! {
             why = session.keep_alive() => Err(why.to_owned().into()),
-            never = term.follow(Kind::Services) => Ok(never),
-            never = term.follow(Kind::EndpointSlices) => Ok(never),
-            never = term.follow(Kind::Nodes) => Ok(never),
-            never = term.publish() => Ok(never),
+            never = term.follow(Kind::Services) => never,
+            never = term.follow(Kind::EndpointSlices) => never,
+            never = term.follow(Kind::Nodes) => never,
+            never = term.publish() => never,
             why = term.watch_lock() => Err(why.into()),
-            ended = term.write() => Ok(ended.map_err(|LockLost(why)| why)?),
+            ended = term.write() => ended.map_err(|LockLost(why)| why.into()),
         }
     }
 }
@@ -173,7 +172,7 @@ impl Term<'_> {
         tribune_base::time::Instant::from_start(self.start.elapsed())
     }
 
-    async fn follow(&self, kind: Kind) -> Infallible {
+    async fn follow(&self, kind: Kind) -> ! {
         loop {
             let pause = match self.request(kind).await {
                 Ok(()) => self.mirror.borrow_mut().source.on_success(self.now(), kind),
@@ -209,7 +208,7 @@ impl Term<'_> {
         Ok(self.mirror.borrow_mut().source.on_end(kind)?)
     }
 
-    async fn write(&self) -> Result<Infallible, LockLost> {
+    async fn write(&self) -> Result<!, LockLost> {
         let Sync { api, settings, .. } = self.sync;
         let read = async |path: &str| {
             let reply = ask(
@@ -270,7 +269,7 @@ impl Term<'_> {
     }
 
     /// Logs what is new in the status, and stores it as the value of the lock.
-    async fn publish(&self) -> Infallible {
+    async fn publish(&self) -> ! {
         let mut logged = BTreeSet::new();
         loop {
             let status = Status::of(&self.mirror.borrow(), self.has_hidden_rows.get(), self.now());

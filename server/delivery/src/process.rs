@@ -87,8 +87,8 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
         biased;
         code = program::run(&mut supervisor, &mut signals, inbox, &reload, &rollout) => code,
         () = &mut delivering => unreachable!("the supervisor still takes orders"),
-        never = if_any(reporter.as_mut().map(|it| it.run(reports, on_stored))) => match never {},
-        never = if_any(turns.as_ref().map(Turns::run)) => match never {},
+        never = if_any(reporter.as_mut().map(|it| it.run(reports, on_stored))) => never,
+        never = if_any(turns.as_ref().map(Turns::run)) => never,
     };
     // The commands of the installed files run to their end, unless a second signal arrives.
     tokio::select! {

@@ -108,7 +108,7 @@ async fn next_end(running: &mut Option<Started>, is_unasked: bool, rollout: &Sha
     let is_interrupted = group.has_terminal() && status.signal() == Some(Signal::INT.as_raw());
     if is_unasked && !is_interrupted && falls_back.is_none() {
         let error = format!("the program has ended: {}", ending(status));
-        let failure = Some(&*error).filter(|_| !status.success());
+        let failure = (!status.success()).then_some(&*error);
         if *falls_back.insert(rollout.tell(|it| it.on_exit(failure))) || status.signal().is_some() {
             Level::Warn.log(error);
         }

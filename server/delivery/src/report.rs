@@ -1,6 +1,5 @@
 //! Who runs which version: each instance holds a key with its report, and a session deletes that key.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -95,7 +94,7 @@ impl Reporter {
         &mut self,
         mut outbox: watch::Receiver<Outbox>,
         stored: watch::Sender<Option<Report>>,
-    ) -> Infallible {
+    ) -> ! {
         let (mut logged, mut retry) = (String::new(), Retry::default());
         loop {
             retry.wait().await;

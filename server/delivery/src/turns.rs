@@ -4,7 +4,6 @@
 //! instance, where a semaphore would wake all of them. It uses the session of its report, so waiting costs no request.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use serde_json::json;
@@ -85,7 +84,7 @@ impl<'a> Turns<'a> {
         Self { shared, outbox, address, lock, session: reporter.session_id.subscribe() }
     }
 
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         let sharing = async {
             let mut needs = self.shared.need.subscribe();
             loop {
@@ -129,7 +128,7 @@ impl<'a> Turns<'a> {
 
     /// A request whose outcome is unknown may have got the lock. So a turn is always taken and released, also if it is
     /// no longer needed.
-    async fn take_turns(&self) -> Infallible {
+    async fn take_turns(&self) -> ! {
         let (mut sessions, mut retry) = (self.session.clone(), Retry::default());
         loop {
             retry.wait().await;

@@ -198,7 +198,7 @@ fn describe(path: &str, help: &str) -> String {
 }
 
 /// Parses `name:value`.
-fn pair(text: &str) -> Result<(String, Value), std::convert::Infallible> {
+fn pair(text: &str) -> Result<(String, Value), !> {
     let (name, value) = text.split_once(':').unwrap_or((text, ""));
     Ok((name.to_owned(), value.into()))
 }

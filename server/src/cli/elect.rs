@@ -1,7 +1,6 @@
 //! `tribune elect`: the leader of an election holds the lock of `service/NAME/leader`, and describes itself in
 //! the value.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::process;
 
@@ -114,7 +113,7 @@ impl Elect {
             let token = tokio::select! {
                 biased;
                 token = contender.acquire(None) => token,
-                never = self.report_leaders(&api, terminal) => match never {},
+                never = self.report_leaders(&api, terminal) => never,
             };
             if matches!(token, Err(LockError::GaveUp)) {
                 return Ok(());
@@ -125,7 +124,7 @@ impl Elect {
             let (cause, status) = tokio::select! {
                 biased;
                 ended = contender.run(program, false, token, u32::MAX) => ended?,
-                never = self.publish(&api, &session, &leader) => match never {},
+                never = self.publish(&api, &session, &leader) => never,
             };
             match cause {
                 Cause::Lost(why) => {
@@ -140,7 +139,7 @@ impl Elect {
     }
 
     /// Writes the value of the key, if the session still holds it.
-    async fn publish(&self, api: &ApiClient, session: &str, leader: &Leader) -> Infallible {
+    async fn publish(&self, api: &ApiClient, session: &str, leader: &Leader) -> ! {
         let write = async || {
             let pair = api.read_key(&self.key()).await?;
             let Some(pair) = pair.filter(|it| it.session.as_deref() == Some(session)) else {
@@ -158,7 +157,7 @@ impl Elect {
     }
 
     /// Prints each new leader, and each new reason why the election cannot be read.
-    async fn report_leaders(&self, api: &ApiClient, terminal: &mut Terminal<'_>) -> Infallible {
+    async fn report_leaders(&self, api: &ApiClient, terminal: &mut Terminal<'_>) -> ! {
         let (mut changes, mut shown) =
             (BlockingQuery::new(api, &kv::path(&self.key()), &[]), String::new());
         loop {

@@ -182,7 +182,7 @@ impl World<'_> {
             loading.join_all().await;
             ask("db.service.consul").await;
             let writing = tokio::spawn(async move {
-                for round in 0_u64.. {
+                for round in 0..u64::MAX {
                     until_done(&name(0), "PUT", &path, &format!("{round:20000}")).await;
                 }
             });

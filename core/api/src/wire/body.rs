@@ -152,7 +152,8 @@ impl<'a> Field<'a> {
     /// An object of strings. `None`: it is `null`, which clients can distinguish from an empty
     /// object.
     pub(crate) fn map(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
-        Ok(Some(self.plain().string_map()?).filter(|_| !self.is_null()))
+        let map = self.plain().string_map()?;
+        Ok((!self.is_null()).then_some(map))
     }
 
     /// The names and values of an object.

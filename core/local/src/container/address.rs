@@ -72,7 +72,7 @@ impl Host {
     }
 
     fn of_machine(&self) -> Result<IpAddr, String> {
-        let of_node = Some(self.address).filter(|_| !self.is_inside());
+        let of_node = (!self.is_inside()).then_some(self.address);
         self.config.host_address.or(of_node).ok_or_else(|| {
             "the agent runs in a container, and does not know the address of the host: set containers.host_address".into()
         })

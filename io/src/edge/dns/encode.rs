@@ -149,9 +149,7 @@ impl<'a> Writer<'a> {
         let [questions, answers, authority, additionals] = self.counts;
         let fields = [header.id, flags, questions, answers, authority, additionals];
         let bytes = &mut self.buf[self.start..self.start + HEADER_LEN];
-        for (bytes, field) in bytes.chunks_exact_mut(2).zip(fields) {
-            bytes.copy_from_slice(&field.to_be_bytes());
-        }
+        bytes.copy_from_slice(fields.map(u16::to_be_bytes).as_flattened());
     }
 
     fn try_record(&mut self, record: &Record) -> Result<(), EncodeError> {

@@ -1,6 +1,5 @@
 //! The connections and streams of xDS clients: HTTP/2, and the headers and trailers of gRPC.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -166,7 +165,7 @@ impl<'a> Open<'a> {
         mut self,
         input: &mut RecvStream,
         output: &mut SendStream<Bytes>,
-    ) -> Result<Infallible, Option<End>> {
+    ) -> Result<!, Option<End>> {
         let budget = self.server.api.agent.budget();
         let (mut shedding, mut may_be_due) = (budget.shedding(), false);
         self.reservation.grow_to(Rank::Urgent, STREAM_LEN).map_err(exhausted)?;

@@ -173,7 +173,7 @@ impl Credentials {
 
     /// Uses the configured files again when they change, and warns once a day before a certificate expires.
     async fn watch_files(self) {
-        for minute in 0_u64.. {
+        for minute in 0..u64::MAX {
             if minute.is_multiple_of(24 * 60) {
                 self.state().configured.warn_of_expiry(clock::wall());
             }

@@ -39,7 +39,7 @@ async fn collect(mut signals: Signals) -> io::Result<u8> {
         }
         tokio::select! {
             _ = endings.recv() => {}
-            never = Terminal::serve(terminal.as_mut()) => match never {},
+            never = Terminal::serve(terminal.as_mut()) => never,
             signal = signals.next() => {
                 _ = kill_process(child, signal);
             }

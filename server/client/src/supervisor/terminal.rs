@@ -1,6 +1,5 @@
 //! Lends the terminal to a program, as a shell does. Only the group in its foreground may read it.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::future::pending;
 use std::time::Duration;
@@ -48,8 +47,8 @@ impl Terminal {
     }
 
     /// Helps the program each time that the terminal stops it. Cancel safe.
-    pub(super) async fn serve(terminal: Option<&mut Self>) -> Infallible {
-        let Some(terminal) = terminal else { return pending().await };
+    pub(super) async fn serve(terminal: Option<&mut Self>) -> ! {
+        let Some(terminal) = terminal else { pending().await };
         loop {
             let stop = waitid(
                 WaitId::Pid(terminal.program),

@@ -1,6 +1,5 @@
 //! Answers the liveness probes of Kubernetes.
 
-use std::convert::Infallible;
 use std::future::{pending, ready};
 
 use hyper::server::conn::http1;
@@ -14,11 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 
 /// Answers each request with 200 or 503. Any pod may ask, so the reason is only in the log.
-pub(super) async fn serve(
-    listener: Option<TcpListener>,
-    is_working: impl Fn() -> bool,
-) -> Infallible {
-    let Some(listener) = listener else { return pending().await };
+pub(super) async fn serve(listener: Option<TcpListener>, is_working: impl Fn() -> bool) -> ! {
+    let Some(listener) = listener else { pending().await };
     let mut connections = JoinSet::new();
     loop {
         if CONNECTIONS_MAX <= connections.len() {
@@ -32,7 +28,7 @@ pub(super) async fn serve(
         if !is_working() {
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         }
-        let service = service_fn(move |_| ready(Ok::<_, Infallible>(response.clone())));
+        let service = service_fn(move |_| ready(Ok::<_, !>(response.clone())));
         let connection =
             http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
         connections.spawn(timeout(2 * PAUSE, connection));

@@ -21,7 +21,6 @@ mod work;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
@@ -73,8 +72,8 @@ impl Running {
             block_on(&runtime, async {
                 tokio::select! {
                     _ = stopped => {}
-                    never = mirror(&apis, bridge, &events) => match never {},
-                    never = announce(tribune, name, &mut session, &events) => match never {},
+                    never = mirror(&apis, bridge, &events) => never,
+                    never = announce(tribune, name, &mut session, &events) => never,
                 }
                 if let Some(session) = session {
                     _ = timeout(TICK, session.destroy()).await;
@@ -94,11 +93,7 @@ impl Drop for Running {
     }
 }
 
-async fn mirror(
-    apis: &Arc<[ApiClient; 2]>,
-    mut bridge: Bridge,
-    events: &Sender<Event>,
-) -> Infallible {
+async fn mirror(apis: &Arc<[ApiClient; 2]>, mut bridge: Bridge, events: &Sender<Event>) -> ! {
     let mut log = Log { events, printed: BTreeMap::new() };
     let (out, mut seen) = mpsc::unbounded_channel();
     let written = Side::BOTH.map(|side| {
@@ -254,7 +249,7 @@ async fn announce(
     name: String,
     session: &mut Option<Session>,
     events: &Sender<Event>,
-) -> Infallible {
+) -> ! {
     let settings = Settings { name, ttl: TTL, lock_delay: Duration::ZERO, deletes_keys: false };
     let mut has_warned = false;
     loop {

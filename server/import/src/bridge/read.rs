@@ -1,7 +1,6 @@
 //! Reads the catalog of a side, and follows its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use hyper::Method;
@@ -113,7 +112,7 @@ pub(super) async fn follow(
     side: Side,
     mut written: UnboundedReceiver<String>,
     out: UnboundedSender<Seen>,
-) -> Infallible {
+) -> ! {
     let report = |it| _ = out.send((side, Ok(it)));
     let mut all = http::follow(&api, SUMMARIES, &[], 0);
     loop {

@@ -25,8 +25,8 @@ impl Report {
             let mut bars = String::new();
             let times: Vec<_> =
                 [step.begin].into_iter().chain(step.toggles.clone()).chain([step.end]).collect();
-            for pair in times.chunks_exact(2) {
-                bars += &self.bar("fault", pair[0], pair[1], &text);
+            for &[begin, end] in times.as_chunks().0 {
+                bars += &self.bar("fault", begin, end, &text);
             }
             _ = write!(html, r#"<b>{}</b><div class="track">{bars}</div>"#, escape(&text));
         }

@@ -106,14 +106,9 @@ impl World {
             "catalog/deregister",
             &format!(r#"{{"Node":"{node}","ServiceID":"aged"}}"#),
         );
-        self.await_diagnosis(
-            MINUTE,
-            Some((
-                "registration_refused",
-                if narrows { "Permission denied" } else { "ACL not found" },
-            ))
-            .filter(|_| self.access.is_closed() && self.plan.setup.has_certificates()),
-        );
+        let reason = if narrows { "Permission denied" } else { "ACL not found" };
+        let is_refused = self.access.is_closed() && self.plan.setup.has_certificates();
+        self.await_diagnosis(MINUTE, is_refused.then_some(("registration_refused", reason)));
         self.register(host, Token::ROOT);
     }
 

@@ -16,7 +16,11 @@ impl Pace {
     /// Does the work when the machine has time, or when no other work runs.
     pub(super) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         let turn = self.turn.lock().unwrap();
-        while 0 < self.running.load(Ordering::Relaxed) && DELAY_MAX < wake_up_delay() {}
+        while 0 < self.running.load(Ordering::Relaxed) {
+            if wake_up_delay() <= DELAY_MAX {
+                break;
+            }
+        }
         self.running.fetch_add(1, Ordering::Relaxed);
         drop(turn);
         let result = work();

@@ -158,9 +158,9 @@ fn a_needless_recovery_yields_to_a_majority_that_has_restarted_until_that_is_aba
     let saved = all.servers[1].data().join("raft/status/available");
     let before = std::fs::read(&saved).ok();
     eventually("a server has saved a later time", || std::fs::read(&saved).ok() != before);
-    for n in 1..3 {
-        restart(&mut all.servers[n]);
-        all.servers[n].wait_until_ready();
+    for server in &mut all.servers[1..3] {
+        restart(server);
+        server.wait_until_ready();
     }
     all.client.run(&["kv", "put", "majority", "1"]);
     network.heal();

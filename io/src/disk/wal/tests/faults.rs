@@ -60,7 +60,7 @@ fn the_log_waits_while_the_process_has_too_many_files_open() {
             let refusals = Arc::clone(&refusals);
             Arc::new(move |op| {
                 let refuse = |left: u32| left.checked_sub(1);
-                let refuses = || refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, refuse);
+                let refuses = || refusals.try_update(Ordering::SeqCst, Ordering::SeqCst, refuse);
                 if op == failing && refuses().is_ok() {
                     return Err(io::Error::from_raw_os_error(EMFILE));
                 }

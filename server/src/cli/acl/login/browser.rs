@@ -1,6 +1,5 @@
 //! `tribune login -type=oidc`: sends the user's browser to the provider, and waits for its return.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::process::{Command, Stdio};
@@ -96,7 +95,7 @@ async fn answer(stream: TcpStream, state: String) -> Option<String> {
         let mut response = Response::new(text.to_owned());
         *response.status_mut() = status;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        ready(Ok::<_, Infallible>(response))
+        ready(Ok::<_, !>(response))
     });
     _ = http1::Builder::new()
         .keep_alive(false)

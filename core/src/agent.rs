@@ -15,7 +15,8 @@ use std::sync::Arc;
 use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
-use tribune_base::id::{ClusterId, ServerId, Term};
+use tribune_base::bug;
+use tribune_base::id::{ClusterId, LogId, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
@@ -50,7 +51,7 @@ use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
-use crate::shell::{Job, ShellInput, Start, Started};
+use crate::shell::{Job, LogState, ShellInput, Start, Started};
 use crate::stats;
 use crate::tracking::WriteOrder;
 use crate::view::{View, ViewVersion};
@@ -114,14 +115,14 @@ impl Agent {
             now,
             max_format,
             entropy,
-            is_log_incomplete,
+            log,
             has_join_addresses,
             is_read_replica,
             security,
             cache,
         } = start;
-        if is_read_replica {
-            // The servers that begin a cluster are its voters.
+        // The servers that begin a cluster are its voters, and have never had data.
+        if is_read_replica || log == LogState::Damaged && !bug!(I32) {
             config.bootstrap_expect = 0;
         }
         let mut agent = Self::assemble(config, restored, seed, now, max_format, is_read_replica);
@@ -131,8 +132,10 @@ impl Agent {
         if has_join_addresses {
             agent.expect_join_addresses();
         }
-        if is_log_incomplete {
-            agent.begin_repair();
+        match (log, &mut agent.server) {
+            (LogState::Incomplete(lost), _) => agent.begin_repair(lost),
+            (LogState::Damaged, Some(server)) => server.consensus_mut().on_log_lost(),
+            (LogState::Damaged | LogState::Complete, _) => {}
         }
         if let Some(entropy) = entropy {
             agent.enable_receipts(entropy);
@@ -271,6 +274,11 @@ impl Agent {
             ShellInput::ListLimit(len_max) => self.set_list_limit(len_max),
             ShellInput::Missed(services) => self.lookups.on_missed(services),
             ShellInput::AnswersChanged(change) => self.saving.on_answers_changed(change),
+            ShellInput::Damaged(through) => {
+                if let Some(server) = &mut self.server {
+                    server.consensus_mut().on_damaged(through);
+                }
+            }
             ShellInput::Hashed(hash) => {
                 self.cx.advance(now);
                 if let Some(server) = &mut self.server {
@@ -314,9 +322,10 @@ impl Agent {
         self.local.list_len_max = len_max;
     }
 
-    pub(crate) fn begin_repair(&mut self) {
+    /// Tells a server that its log is [incomplete](LogState::Incomplete).
+    pub fn begin_repair(&mut self, lost: LogId) {
         if let Some(server) = &mut self.server {
-            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair());
+            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair(lost));
         }
     }
 

@@ -112,9 +112,11 @@ pub enum Event {
         /// The last entry that is left.
         last: Index,
     },
-    /// The log has all that this server may have lost. It needs no [repair](crate::Agent::repair_log) after a
-    /// restart.
+    /// The log has all that this server may have lost. After a restart, it is
+    /// [complete](crate::shell::LogState::Complete).
     LogRepaired,
+    /// The disk of this server has lost or changed data. The text says where.
+    DiskDamaged(String),
     /// This server has replaced its state by a snapshot from the leader.
     SnapshotInstalled {
         /// The last entry in the snapshot.

@@ -168,7 +168,7 @@ impl Server {
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
             Input::Probed(id, result) => consensus.on_probed(cx, id, result),
             Input::SnapshotRead { to, last, offset, piece } => {
-                consensus.update(cx, |raft, now| raft.snapshot_read(now, to, last, offset, piece));
+                consensus.on_snapshot_read(cx, to, last, offset, piece);
             }
             Input::SnapshotWritten { last, end } => {
                 consensus.update(cx, |raft, now| raft.snapshot_written(now, last, end));
@@ -223,6 +223,14 @@ impl Server {
                 if consensus.cluster() == Some(cluster) =>
             {
                 consensus.step(cx, from, message);
+            }
+            // Servers with torn tails elect no leader until each voter has shown its log, as this request does.
+            ServerMessage::Raft(cluster, raft::Message::RequestPreVote { term, last_log })
+                if consensus.has_lost_log() && last_log != LogId::default() && !bug!(I35) =>
+            {
+                let (term, last_log) = (term.next(), LogId::default());
+                let shown = raft::Message::RequestPreVote { term, last_log };
+                cx.send(from, ServerMessage::Raft(cluster, shown));
             }
             // The logs of two clusters have nothing in common. A server without a log may have lost one: it
             // has no cluster until a leader admits it.

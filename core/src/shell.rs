@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_base::id::{ClusterId, Uuid};
+use tribune_base::id::{ClusterId, Index, LogId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Format;
 use tribune_state::catalog::Name;
@@ -28,9 +28,8 @@ pub struct Start<'a> {
     /// The secrets of receipts follow from this, so it must be unpredictable, and new at each start. `None`: the agent
     /// does not find out what became of a write that gets no response.
     pub entropy: Option<Uuid>,
-    /// Whether the end of the log was discarded, at this start or at an earlier one without
-    /// [`LogRepaired`](crate::Event::LogRepaired) since.
-    pub is_log_incomplete: bool,
+    /// What the shell has found in the log of a server.
+    pub log: LogState,
     /// Whether the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
     /// the agent in, and a single server does not begin one.
     pub has_join_addresses: bool,
@@ -40,6 +39,20 @@ pub struct Start<'a> {
     pub security: Option<Security>,
     /// `None`: the agent saves no cache.
     pub cache: Option<CacheSource<'a>>,
+}
+
+/// Whether a log has all that its server has acknowledged.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum LogState {
+    /// Nothing shows a loss.
+    #[default]
+    Complete,
+    /// Its end was discarded or lost, at this start or at an earlier one without
+    /// [`LogRepaired`](crate::Event::LogRepaired) since. It has had this entry, unless that is zero.
+    Incomplete(LogId),
+    /// It is useless, so the shell passes an empty one. The server waits until a leader admits it again, like one with a
+    /// new disk, but never begins a cluster.
+    Damaged,
 }
 
 /// What a client agent saves, and what it has saved before.
@@ -100,6 +113,8 @@ pub enum ShellInput {
     Missed(BTreeSet<Name>),
     /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
     AnswersChanged(CacheChange),
+    /// Files of a server are damaged. A new snapshot must replace them, and the log up to this entry.
+    Damaged(Index),
     /// The result of [`Job::Hash`].
     Hashed(StateHash),
     /// The result of [`Job::SaveCache`]: the length of the file, or an error.

@@ -136,6 +136,7 @@ fn report() -> Reply {
         findings: vec![Finding { severity: Severity::Warning, kind, subject, problem, advice }],
         last: None,
         backups: None,
+        scrub_age: None,
     });
     Reply::Response(Box::new(Response { body, ..Response::empty(200) }))
 }

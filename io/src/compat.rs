@@ -5,14 +5,11 @@
 use tribune_api::endpoint::Route;
 use tribune_api::http::Method;
 use tribune_base::time::Duration;
-use tribune_core::Agent;
 use tribune_core::saved_cache::{AGE_MAX, CacheScope};
-use tribune_core::shell::{RestoredAnswers, Started};
+use tribune_core::shell::RestoredAnswers;
 
-use crate::clock::Clock;
 use crate::disk::wal::Wal;
-use crate::driver::{Checks, Driver, Parts, Storage};
-use crate::handle::AgentHandle;
+use crate::driver::{Checks, Driver, Storage};
 use crate::net::Net;
 use crate::observe::meter::Meter;
 
@@ -26,15 +23,6 @@ impl Meter {
 
 #[doc(hidden)]
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
-    #[deprecated(since = "0.4.0", note = "use `Driver::start`")]
-    pub fn new(mut agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
-        if parts.wal.is_incomplete() {
-            agent.repair_log();
-        }
-        agent.track_writes(parts.ids.draw());
-        Self::start(Started { agent, answers: None }, clock, parts)
-    }
-
     #[deprecated(since = "0.4.0", note = "use `Start::cache`")]
     pub fn restore_cache(&mut self, scope: CacheScope, file: Option<&[u8]>) {
         let all = self.agent.restore_cache(scope, file);

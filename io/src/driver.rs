@@ -354,6 +354,13 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             wal::Event::NoSpace(advice) => self.agent.handle(now, Input::NoSpace(advice)),
             wal::Event::Space => self.agent.handle(now, Input::Space),
+            wal::Event::Damaged(cause) => {
+                self.execute(now, Output::Event(Event::DiskDamaged(cause)))
+            }
+            wal::Event::NeedsSnapshot(through) => {
+                self.agent.handle_shell(now, ShellInput::Damaged(through));
+            }
+            wal::Event::Scrubbed => self.handle.observer().lock().journal.on_scrubbed(now),
             wal::Event::Failed(error) => return Err(error),
         }
         Ok(())

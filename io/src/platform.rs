@@ -40,6 +40,15 @@ pub(crate) fn disable_copy_on_write(file: &File) {
     }
 }
 
+/// Lets reads of `file` go to the disk. They must then be aligned. File systems that cannot do that refuse it.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(crate) fn bypass_page_cache(file: &File) {
+    #[cfg(target_os = "linux")]
+    if IS_LINUX {
+        _ = rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::DIRECT);
+    }
+}
+
 /// On a busy processor, this thread then gets about a tenth of the time of another one. On macOS, the call would affect
 /// the whole process.
 pub(crate) fn lower_thread_priority() {

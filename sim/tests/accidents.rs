@@ -8,7 +8,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[test]
 fn no_pair_of_accidents_breaks_an_invariant() {
     let seeds = depth::seeds(2_000);
-    let outcomes = accidents::swarm(0..seeds);
+    let outcomes = accidents::swarm(0..seeds, accidents::run);
     for (seed, outcome) in &outcomes {
         assert_eq!(outcome.violation, None, "`sim accidents --seed {seed}`");
         assert!(0 < outcome.acknowledged, "seed {seed} has no writes");
@@ -37,6 +37,31 @@ fn no_client_agent_follows_what_gossip_has_once_said_about_a_server() {
 fn more_servers_than_expected_begin_one_cluster() {
     for seed in 0..depth::seeds(1_000) {
         assert_eq!(accidents::bootstrap(seed, false).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn damaged_files_lose_no_write_and_those_of_a_minority_need_no_operator() {
+    for (seed, outcome) in accidents::swarm(0..depth::seeds(500), accidents::damage) {
+        assert_eq!(outcome.violation, None, "`sim accidents --damage --seed {seed}`");
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn each_planted_bug_of_damaged_files_breaks_its_invariant() {
+    use tribune_base::bug::{Bug, violation_with};
+
+    for (bug, id) in [
+        (Bug::I32, "ID-17"),
+        (Bug::I33, "ID-17"),
+        (Bug::I34, "ID-12"),
+        (Bug::I35, "ID-12"),
+        (Bug::R53, "ID-8"),
+    ] {
+        let found = |seed| violation_with(bug, seed, |it| accidents::damage(it, false).violation);
+        assert!((0..500).filter_map(found).any(|it| it.id == id), "{bug:?}");
     }
 }
 

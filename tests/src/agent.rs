@@ -705,7 +705,7 @@ fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
 pub const SMALL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 2 } }";
 
 /// The argument that gives a server the log segments of production.
-pub const FULL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 64 } }";
+pub const FULL_SEGMENTS: &str = "-hcl=raft_logstore { wal { segment_size_mb = 8 } }";
 
 /// The timeout for all operations. It is long, because test machines can be slow.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -397,6 +397,10 @@ catalogue! {
     I29 "a needless recovery accepts writes beside the majority" Planted;
     I30 "a restart forgets which side of a recovery accepts writes" Planted;
     I31 "a side of a recovery that refuses writes renews sessions" Planted;
+    I32 "a server with damaged files begins a new cluster" Planted;
+    I33 "a server votes for a log without an entry that it is known to have lost" Planted;
+    I34 "a leader keeps a snapshot that it cannot read" Planted;
+    I35 "a server with damaged files does not show its empty log to those with torn tails" Planted;
 
     D01 "servers forget which datacenter a client agent's request is for" Planted;
     D02 "a request that another datacenter has forwarded is forwarded again" Planted;

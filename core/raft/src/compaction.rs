@@ -82,6 +82,14 @@ impl Node {
         }
     }
 
+    /// Asks for a snapshot although none is due, also if the last one has the same entries. Has no effect while the
+    /// caller saves or installs one, and before the first commit.
+    pub fn request_snapshot(&mut self) {
+        if self.commit != Index(0) {
+            self.take_snapshot();
+        }
+    }
+
     /// Records the last durable snapshot.
     pub(crate) fn set_snapshot(&mut self, meta: SnapshotMeta, len: u64) {
         let end = self.log.end(meta.last.index);

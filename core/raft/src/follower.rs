@@ -118,7 +118,7 @@ impl Node {
             self.agreed = self.agreed.max(known);
         }
         if known < commit && !self.is_repairing() {
-            self.begin_repair();
+            self.begin_repair(LogId::default());
         }
         self.ask_for_end(from);
         self.commit_to(known.min(self.agreed));

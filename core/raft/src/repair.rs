@@ -15,6 +15,10 @@
 //!    committed entry of which any copy is left. Servers without a leader show their logs in their requests for
 //!    pre-votes, and by granting a vote.
 //!
+//! The caller may know an entry that the disk has had. Then the floor never falls below it: if no log has it, all its
+//! copies may be lost, and no leader must go on as if it had not existed. If only a minority has lost entries, the
+//! others need none of its votes. Otherwise an operator has to accept the loss, by a [recovery](Node::recover).
+//!
 //! The repair ends when the disk has an entry of a later term, or all entries that the leader of `T` had at some
 //! moment after the loss.
 
@@ -32,6 +36,8 @@ use crate::node::{Node, RoleState};
 pub(crate) struct Repair {
     /// The term at the time of the loss.
     term: Term,
+    /// An entry that the disk is known to have had.
+    lost: LogId,
     /// The number of the [`Message::ReadIndex`] that asks the leader for the end of its log.
     batch: u64,
     /// The answer of the leader of `term`.
@@ -42,11 +48,12 @@ pub(crate) struct Repair {
 
 impl Node {
     /// Tells the node that the end of its log may be lost. Call this right after [`Node::new`], and again after
-    /// each restart until [`Node::is_repairing`] has become false.
-    pub fn begin_repair(&mut self) {
+    /// each restart until [`Node::is_repairing`] has become false. `lost` is the last entry that the disk is known to
+    /// have had, or zero.
+    pub fn begin_repair(&mut self, lost: LogId) {
         let (term, batch) =
             (self.hard_state.term, self.rng.draw() & !MEASURES_DELAY | ASKS_FOR_END);
-        self.repair = Some(Repair { term, batch, target: None, logs: BTreeMap::new() });
+        self.repair = Some(Repair { term, lost, batch, target: None, logs: BTreeMap::new() });
     }
 
     /// Whether this server may lack entries that it has acknowledged, and restricts its vote therefore.
@@ -60,6 +67,9 @@ impl Node {
         let is_covered = |id: &ServerId| {
             repair.logs.get(id).is_some_and(|(term, end)| repair.term < *term && *end <= last_log)
         };
+        if last_log < repair.lost && !self.is_recovering() && !bug!(I33) {
+            return false;
+        }
         end_of(repair.term) <= last_log || self.other_voters().iter().all(is_covered)
     }
 

@@ -115,7 +115,8 @@ impl Node {
     }
 
     /// Sends the piece of [`Output::ReadSnapshot`] to the follower `to`. `piece` has the bytes and whether
-    /// the snapshot ends with them. It is `None` if the caller does not have this snapshot any more.
+    /// the snapshot ends with them. It is `None` if the caller does not have this snapshot any more, or only a
+    /// damaged file. If it is the last snapshot, the leader takes a new one.
     pub fn snapshot_read(
         &mut self,
         now: Instant,
@@ -135,6 +136,9 @@ impl Node {
         let Some((data, done)) = piece else {
             if self.snapshot.last == last {
                 outgoing.is_unavailable = true;
+                if !bug!(I34) {
+                    self.take_snapshot();
+                }
             } else {
                 **outgoing = OutgoingSnapshot::new(self.snapshot.clone(), &self.log, now);
             }

@@ -68,6 +68,7 @@ impl Cluster {
     /// * `restore ID term=T TERM..`: starts one of seven servers with entries of these terms.
     /// * `crash ID`: restarts a server with what was persisted.
     /// * `damage ID COUNT`: the same, but the last entries are lost, and the server knows that some may be.
+    /// * `damage-known ID COUNT`: the same, and the server knows the last of them.
     /// * `copy ID`, `revert ID`: copies a disk, and restarts the server with that copy.
     /// * `recover ID MEMBER..`: recovers the group with these members, after a crash.
     ///
@@ -137,12 +138,14 @@ impl Cluster {
                 self.copies.insert(at, self.servers[&at].disk.clone());
             }
             "revert" => self.add(id(words[1]), self.copies[&id(words[1])].clone()),
-            "damage" => {
+            "damage" | "damage-known" => {
                 let at = id(words[1]);
                 let mut disk = self.servers[&at].disk.clone();
+                let known =
+                    disk.entries.last().filter(|_| words[0] == "damage-known").map(|it| it.id);
                 disk.entries.truncate(disk.entries.len() - words[2].parse::<usize>().unwrap());
                 self.add(at, disk);
-                self.servers.get_mut(&at).unwrap().node.begin_repair();
+                self.servers.get_mut(&at).unwrap().node.begin_repair(known.unwrap_or_default());
             }
             "repairing" => {
                 let servers = self.servers.iter().filter(|(_, it)| it.node.is_repairing());

@@ -36,11 +36,6 @@ impl Agent {
         self.enable_receipts(entropy);
     }
 
-    #[deprecated(since = "0.4.0", note = "use `Start::is_log_incomplete`")]
-    pub fn repair_log(&mut self) {
-        self.begin_repair();
-    }
-
     #[deprecated(since = "0.4.0", note = "use `Start::has_join_addresses`")]
     pub fn await_join_addresses(&mut self) {
         self.expect_join_addresses();

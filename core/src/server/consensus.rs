@@ -1,5 +1,6 @@
 //! Raft as this server uses it: its disk space, its snapshots, its cluster, and whether it leads.
 
+use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::operator::HALTED;
 use tribune_api::plan::Consistency;
@@ -27,6 +28,8 @@ pub(crate) struct Consensus {
     admitted: Option<ClusterId>,
     /// Whether an operator has replaced the servers of the cluster, and the log does not have all of that yet.
     recovering: bool,
+    /// Whether this server has started with a [damaged](crate::shell::LogState::Damaged) log.
+    had_damaged_log: bool,
     /// Since when the disk has no space for the log.
     disk_full: Option<Instant>,
     /// While this server has this cluster id, it refuses writes: see [`split`](super::split).
@@ -38,6 +41,8 @@ pub(crate) struct Consensus {
     /// The last entries of the two newest snapshots, older first. The log is kept from the older one on, because
     /// it replaces the newer one if that is damaged.
     snapshots: (Index, Index),
+    /// The disk needs a new snapshot, in place of damaged files with the log up to here.
+    damaged: Option<Index>,
     /// `None` unless this server is an established leader: it has applied all entries of earlier terms.
     clock: Option<LeaderClock>,
     /// When to try requests again that wait for a leader, although one is known.
@@ -92,11 +97,13 @@ impl Consensus {
             raft,
             admitted: None,
             recovering,
+            had_damaged_log: false,
             disk_full: None,
             read_only: None,
             is_resigning: false,
             is_leader_doubted: false,
             snapshots: (snapshot, snapshot),
+            damaged: None,
             clock: None,
             retry_at: Instant::NEVER,
         };
@@ -358,6 +365,38 @@ impl Consensus {
         self.snapshots = (self.snapshots.1, index);
         self.update(cx, |raft, now| raft.snapshot_saved(now, meta, len));
         cx.event(Event::SnapshotSaved { index });
+        // A new leader may have shortened the log.
+        if let Some(through) = self.damaged.take_if(|it| self.raft.last().index.min(*it) <= index) {
+            cx.push(Output::ForgetLog { through: through.min(index) });
+        }
+    }
+
+    /// Damaged files have a snapshot, or the log up to `through`. The state in memory can replace them.
+    pub(crate) fn on_damaged(&mut self, through: Index) {
+        self.damaged = self.damaged.max(Some(through));
+    }
+
+    /// Takes the snapshot for [`Self::on_damaged`], once the state has the entries. Call this regularly.
+    pub(crate) fn replace_damaged(&mut self, cx: &mut Cx) {
+        if self.damaged.is_some_and(|it| it.min(self.raft.last().index) <= self.raft.commit()) {
+            self.update(cx, |raft, _| raft.request_snapshot());
+        }
+    }
+
+    /// The shell has read a piece of a snapshot for a follower, or has failed to.
+    pub(crate) fn on_snapshot_read(
+        &mut self,
+        cx: &mut Cx,
+        to: ServerId,
+        last: LogId,
+        offset: u64,
+        piece: Option<(Bytes, bool)>,
+    ) {
+        if piece.is_none() && last.index == self.snapshots.1 {
+            let cause = format!("the snapshot of entry {} is damaged or missing", last.index);
+            cx.event(Event::DiskDamaged(cause));
+        }
+        self.update(cx, |raft, now| raft.snapshot_read(now, to, last, offset, piece));
     }
 
     /// The state was replaced by a snapshot of the leader.
@@ -378,6 +417,16 @@ impl Consensus {
     /// Whether this server has no log. It may have lost one, and does not know what it voted for.
     pub(crate) fn is_fresh(&self) -> bool {
         self.raft.last().index == Index(0)
+    }
+
+    /// The shell has passed an empty log in place of a damaged one.
+    pub(crate) const fn on_log_lost(&mut self) {
+        self.had_damaged_log = true;
+    }
+
+    /// Whether the log of this server was damaged, and no leader has admitted it since.
+    pub(crate) fn has_lost_log(&self) -> bool {
+        self.had_damaged_log && self.cluster().is_none()
     }
 
     /// The cluster that this server belongs to. `None` until it bootstraps one or is admitted.

@@ -82,6 +82,7 @@ impl Server {
         local: &mut LocalSync,
     ) {
         self.own_moves.follow_log(cx, self.consensus.raft(), local);
+        self.consensus.replace_damaged(cx);
         self.halt.save_ids(cx, &self.consensus, local);
         self.comparisons.check(cx, &self.consensus, &self.replica);
         if self.consensus.has_peers() && !self.consensus.is_disk_full() {

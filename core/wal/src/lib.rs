@@ -87,7 +87,7 @@
 //!
 //! # Duties of the reader's caller
 //!
-//! 1. Stop if there is [`Damage`]. Its text tells the operator what to do.
+//! 1. Do not use the log if there is [`Damage`].
 //! 2. Write the bytes from [`Tail::confirmed`] to the end again, and sync them, before treating recovered data
 //!    as durable. They may exist only in the page cache. By assumption 3, equal bytes do no harm.
 //! 3. If the log is torn, remove all segments after the tail's segment before the first append. Remove the
@@ -103,7 +103,7 @@
 //! # The witness
 //!
 //! ```text
-//!   witness  := segment:u64 offset:u64 hard crc:u32      crc: of the bytes before it
+//!   witness  := segment:u64 offset:u64 term:u64 index:u64 hard crc:u32      crc: of the bytes before it
 //! ```
 //!
 //! # Snapshot files
@@ -122,6 +122,7 @@
 
 #![forbid(unsafe_code)]
 
+mod checksums;
 mod frame;
 mod planted;
 mod record;
@@ -133,6 +134,7 @@ mod tail;
 mod tests;
 mod witness;
 
+pub use checksums::Checksums;
 pub use record::{Entry, HardState, Record};
 pub use recover::{Cause, Damage, Recovered, Recovery, recover};
 pub use segment::{Position, SegmentId};

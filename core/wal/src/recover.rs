@@ -44,12 +44,7 @@ pub struct Recovered {
 
 /// Confirmed data is lost.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error(
-    "the write-ahead log is damaged at {at}: {cause}. Confirmed data is lost, so this server cannot \
-     continue with the rest. Check the disk. If the other servers have a quorum, remove this \
-     server from the cluster, move its data directory aside and let it join again as a new server; \
-     otherwise restore the file from a copy of the data directory"
-)]
+#[error("the write-ahead log is damaged at {at}: {cause}")]
 pub struct Damage {
     /// The first position that cannot be read.
     pub at: Position,

@@ -1,5 +1,7 @@
 //! A record outside of the log that says how far the log has been durable.
 
+use tribune_base::id::{Index, LogId, Term};
+
 use crate::frame;
 use crate::record::{HARD_STATE_LEN, HardState};
 use crate::segment::{Position, SegmentId};
@@ -7,12 +9,14 @@ use crate::segment::{Position, SegmentId};
 /// The end of a log after a sync. A log that ends before it has lost confirmed data, although its own
 /// bytes may show nothing of that: its newest segment is missing, cut, zeroed or older.
 ///
-/// Write it after the sync, so that it is never ahead of a sound log. It needs no sync of its own, because
-/// an older witness is still true.
+/// Write it after the sync, so that it is never ahead of a sound log. An older witness is still true, so
+/// it needs a sync of its own only for a new term or vote.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Witness {
     /// The log was durable up to here.
     pub end: Position,
+    /// The last entry before that position, or zero if a truncation has followed it.
+    pub last: LogId,
     /// The hard state at that position.
     pub hard_state: HardState,
 }
@@ -21,8 +25,9 @@ impl Witness {
     /// Appends the witness to `out`. All witnesses have the same length.
     pub fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        out.extend_from_slice(&self.end.segment.0.to_le_bytes());
-        out.extend_from_slice(&self.end.offset.to_le_bytes());
+        for word in [self.end.segment.0, self.end.offset, self.last.term.0, self.last.index.0] {
+            out.extend_from_slice(&word.to_le_bytes());
+        }
         self.hard_state.put(out);
         let crc = crc32fast::hash(&out[start..]);
         out.extend_from_slice(&crc.to_le_bytes());
@@ -31,13 +36,14 @@ impl Witness {
     /// Reads the witness at the start of `bytes`. Returns `None` if there is none, as after a crash
     /// during its write.
     pub fn read(bytes: &[u8]) -> Option<Self> {
-        let body = bytes.get(..POSITION_LEN + HARD_STATE_LEN)?;
+        let body = bytes.get(..END_LEN + HARD_STATE_LEN)?;
         if frame::u32_at(bytes, body.len())? != crc32fast::hash(body) {
             return None;
         }
         let (segment, offset) = (SegmentId(frame::u64_at(body, 0)?), frame::u64_at(body, 8)?);
-        let hard_state = HardState::read(&body[POSITION_LEN..])?;
-        Some(Self { end: Position { segment, offset }, hard_state })
+        let last = LogId::new(Term(frame::u64_at(body, 16)?), Index(frame::u64_at(body, 24)?));
+        let hard_state = HardState::read(&body[END_LEN..])?;
+        Some(Self { end: Position { segment, offset }, last, hard_state })
     }
 
     /// The witnessed term and vote, if they are later than the `recovered` ones.
@@ -47,11 +53,12 @@ impl Witness {
     }
 }
 
-const POSITION_LEN: usize = 16;
+/// The length of the position and the last entry.
+const END_LEN: usize = 32;
 
 #[cfg(test)]
 mod tests {
-    use tribune_base::id::{ServerId, Term};
+    use tribune_base::id::ServerId;
 
     use super::*;
 
@@ -61,6 +68,7 @@ mod tests {
 
     const WITNESS: Witness = Witness {
         end: Position { segment: SegmentId(2), offset: 0x108 },
+        last: LogId::new(Term(4), Index(9)),
         hard_state: hard_state(5, Some(ServerId(7))),
     };
 
@@ -69,8 +77,8 @@ mod tests {
     fn the_bytes_of_a_witness_stay() {
         let mut bytes = Vec::new();
         WITNESS.put(&mut bytes);
-        let words = [2_u64, 0x108, 5, 1, 7, 0].map(u64::to_le_bytes).concat();
-        assert_eq!(bytes, [&words[..], &0x419d_62a9_u32.to_le_bytes()].concat());
+        let words = [2_u64, 0x108, 4, 9, 5, 1, 7, 0].map(u64::to_le_bytes).concat();
+        assert_eq!(bytes, [&words[..], &0xa141_31ef_u32.to_le_bytes()].concat());
         assert_eq!(Witness::read(&bytes), Some(WITNESS));
     }
 

@@ -151,7 +151,8 @@ fn write_log(old: &Recovered, dir: &Path) -> io::Result<()> {
             Some(Event::Persisted(_)) => {}
             Some(Event::NoSpace(advice)) => return Err(io::Error::other(advice)),
             Some(Event::Failed(error)) => return Err(error),
-            Some(Event::Space) | None => return Err(io::Error::other("the log has stopped")),
+            Some(Event::Space | Event::Damaged(_) | Event::NeedsSnapshot(_) | Event::Scrubbed)
+            | None => return Err(io::Error::other("the log has stopped")),
         }
     }
     Ok(())

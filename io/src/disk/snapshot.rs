@@ -18,6 +18,7 @@ use tribune_state::Store;
 use tribune_state::snapshot::{DecodedChunk, Loader, RestoreError};
 use tribune_wal::{Piece, SnapshotReader, SnapshotWriter};
 
+use crate::disk::damage::is_temporary;
 use crate::disk::private;
 
 /// A snapshot file whose checksums are all valid.
@@ -52,13 +53,8 @@ pub type WriteChunk<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 /// Why no snapshot was loaded although there may be one.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// There are snapshot files, but all are damaged. Starting without them would lose confirmed
-    /// data.
-    #[error(
-        "all snapshots in {} are damaged: {}. Check the disk. If the other servers have a quorum, \
-         remove this server from the cluster, move its data directory aside and let it join again as a \
-         new server; otherwise restore from a copy", .dir.display(), .problems.join("; ")
-    )]
+    /// There are snapshot files, but all are damaged. Only a log with all entries can replace them.
+    #[error("all snapshots in {} are damaged: {}", .dir.display(), .problems.join("; "))]
     Damaged {
         /// The directory.
         dir: PathBuf,
@@ -244,10 +240,8 @@ pub fn piece(bytes: &Bytes, offset: u64, len: u64) -> (Bytes, bool) {
 ///
 /// [`io::ErrorKind::InvalidData`]: the bytes are not this snapshot.
 pub fn from_bytes(bytes: Bytes, last: LogId) -> io::Result<(Bytes, Vec<Bytes>)> {
-    let left = bytes.len() as u64;
-    let (file, reader) = (io::Cursor::new(bytes), SnapshotReader::default());
-    let path = PathBuf::from(file_name(last));
-    let (meta, chunks) = Chunks { file, path, reader, left, done: false }.begin(last)?;
+    let (len, path) = (bytes.len() as u64, PathBuf::from(file_name(last)));
+    let (meta, chunks) = Chunks::new(io::Cursor::new(bytes), len, &path).begin(last)?;
     Ok((meta, chunks.collect::<io::Result<_>>()?))
 }
 
@@ -271,17 +265,30 @@ pub fn load_newest(dir: &Path) -> Result<Option<Loaded>, LoadError> {
                 let len = chunks.file.metadata().map_or(0, |it| it.len());
                 return Ok(Some(Loaded { meta, last, len, chunks, warnings: problems }));
             }
-            // This error already names the file.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                problems.push(error.to_string());
+            Err(error) if is_temporary(&error) => {
+                return Err(LoadError::Io { dir: dir.to_owned(), error });
             }
-            Err(error) => problems.push(format!("{}: {error}", path.display())),
+            Err(error) => problems.push(problem(&path, &error)),
         }
     }
     if problems.is_empty() {
         return Ok(None);
     }
     Err(LoadError::Damaged { dir: dir.to_owned(), problems })
+}
+
+/// Reads all `len` bytes of `file`, which was opened at `path`, and checks that they are the snapshot `last`.
+pub(super) fn check(file: impl Read, len: u64, path: &Path, last: LogId) -> io::Result<()> {
+    let (_, mut chunks) = Chunks::new(file, len, path).begin(last)?;
+    chunks.try_for_each(|it| it.map(drop))
+}
+
+/// Describes a failed read of a snapshot, with the name of its file.
+pub(super) fn problem(path: &Path, error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::InvalidData {
+        return error.to_string();
+    }
+    format!("{}: {error}", path.display())
 }
 
 impl<R: Read> Iterator for Chunks<R> {
@@ -311,13 +318,17 @@ impl<R: Read> Iterator for Chunks<R> {
 impl Chunks {
     fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        let left = file.metadata()?.len();
-        let reader = SnapshotReader::default();
-        Ok(Self { file, path: path.to_owned(), reader, left, done: false })
+        let len = file.metadata()?.len();
+        Ok(Self::new(file, len, path))
     }
 }
 
 impl<R: Read> Chunks<R> {
+    fn new(file: R, len: u64, path: &Path) -> Self {
+        let reader = SnapshotReader::default();
+        Self { file, path: path.to_owned(), reader, left: len, done: false }
+    }
+
     /// Reads the start of the snapshot `last`. Returns the caller's description of it.
     fn begin(mut self, last: LogId) -> io::Result<(Bytes, Self)> {
         match self.piece()? {
@@ -409,7 +420,7 @@ fn write(
 }
 
 /// Reads all of `path` to check it, and returns to its first chunk.
-fn verify(path: &Path, last: LogId) -> io::Result<(Bytes, Chunks)> {
+pub(super) fn verify(path: &Path, last: LogId) -> io::Result<(Bytes, Chunks)> {
     let (meta, mut chunks) = Chunks::open(path)?.begin(last)?;
     let (reader, left) = (chunks.reader.clone(), chunks.left);
     let at = chunks.file.stream_position()?;
@@ -430,7 +441,11 @@ fn remove_unfinished(dir: &Path) -> io::Result<()> {
 }
 
 /// Returns the snapshots in `dir`, the newest first.
-fn list(dir: &Path) -> io::Result<Vec<(LogId, PathBuf)>> {
+///
+/// # Errors
+///
+/// The directory cannot be read.
+pub fn list(dir: &Path) -> io::Result<Vec<(LogId, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -443,7 +458,7 @@ fn list(dir: &Path) -> io::Result<Vec<(LogId, PathBuf)>> {
     Ok(files)
 }
 
-fn file_name(last: LogId) -> String {
+pub(super) fn file_name(last: LogId) -> String {
     format!("{:016x}-{:016x}.snap", last.term.0, last.index.0)
 }
 
@@ -520,7 +535,10 @@ mod tests {
 
         flip_byte(&dir.join(file_name(last(5))));
         let error = load_newest(&dir).unwrap_err().to_string();
-        assert!(error.contains("all snapshots in") && error.contains("join again"), "{error}");
+        assert!(
+            error.contains("all snapshots in") && error.contains(&file_name(last(5))),
+            "{error}"
+        );
     }
 
     #[test]

@@ -15,8 +15,8 @@ use tribune_raft::SnapshotMeta;
 use tribune_state::{Snapshot, Store};
 
 use crate::clock;
-use crate::disk::private;
 use crate::disk::snapshot::{self, WriteChunk};
+use crate::disk::{damage, private};
 
 /// The files of an agent besides its log.
 pub trait Storage: Clone + Send + Sync + 'static {
@@ -63,6 +63,11 @@ pub trait Storage: Clone + Send + Sync + 'static {
         offset: u64,
         len: u64,
     ) -> impl Future<Output = io::Result<Option<(Bytes, bool)>>> + Send;
+
+    /// Reads a whole snapshot, and removes it if it is damaged. The error names the file.
+    fn check_snapshot(&self, _: LogId) -> impl Future<Output = io::Result<()>> + Send {
+        async { Ok(()) }
+    }
 
     /// Writes a piece of another server's snapshot to a temporary file. Offset zero starts a new file, and
     /// the other pieces follow in order.
@@ -229,6 +234,21 @@ impl Storage for FileStorage {
         blocking(move || snapshot::read_piece(&dir, last, offset, len)).await
     }
 
+    async fn check_snapshot(&self, last: LogId) -> io::Result<()> {
+        let dir = Arc::clone(&self.dir);
+        blocking(move || {
+            let path = dir.join(SNAPSHOTS).join(snapshot::file_name(last));
+            match snapshot::verify(&path, last) {
+                Err(error) if !damage::is_temporary(&error) && path.exists() => {
+                    damage::set_aside(&dir, std::slice::from_ref(&path), &[]);
+                    Err(io::Error::other(snapshot::problem(&path, &error)))
+                }
+                result => result.map(drop),
+            }
+        })
+        .await
+    }
+
     async fn write_snapshot_piece(&self, _: LogId, offset: u64, data: Bytes) -> io::Result<()> {
         let dir = self.dir.join(SNAPSHOTS);
         blocking(move || snapshot::write_piece(&dir, offset, &data)).await
@@ -365,6 +385,9 @@ async fn blocking<T: Send + 'static>(
 
 /// The directory of snapshots in a data directory.
 pub const SNAPSHOTS: &str = "raft/snapshots";
+
+/// The directory of the log, inside the data directory.
+pub const LOG: &str = "raft/wal";
 
 /// The suffix of a file that is not complete yet.
 const UNFINISHED: &str = ".tmp";

@@ -14,6 +14,7 @@ use tribune_raft::SnapshotMeta;
 
 use super::{SAVE_RETRY, Storage};
 use crate::admission::MemoryBudget;
+use crate::disk::damage::is_temporary;
 use crate::handle::ToAgent;
 
 /// One operation on a snapshot.
@@ -44,6 +45,7 @@ impl Snapshots {
         let (tasks, mut queue) = mpsc::unbounded_channel();
         edge.spawn(async move {
             let (mut received, mut reservation) = (0, budget.record(Purpose::Restore, 0));
+            let mut sent = None;
             while let Some(task) = queue.recv().await {
                 match &task {
                     SnapshotTask::Write { offset, data, .. } => {
@@ -57,7 +59,7 @@ impl Snapshots {
                     }
                     SnapshotTask::Read { .. } => {}
                 }
-                let result = execute(&storage, task).await;
+                let result = execute(&storage, task, &mut sent).await;
                 reservation.resize(0);
                 if messages.send(ToAgent::Report(result)).is_err() {
                     return;
@@ -73,16 +75,40 @@ impl Snapshots {
     }
 }
 
-async fn execute<S: Storage>(storage: &S, task: SnapshotTask) -> Input {
+/// Reads a piece for a follower. `sent` is the snapshot that was last read up to its end. Its receiver checks it, so
+/// the sender does that only before it begins again.
+async fn read<S: Storage>(
+    storage: &S,
+    last: LogId,
+    offset: u64,
+    len: u64,
+    sent: &mut Option<LogId>,
+) -> io::Result<Option<(Bytes, bool)>> {
+    if offset == 0 && *sent == Some(last) {
+        storage.check_snapshot(last).await?;
+        *sent = None;
+    }
+    let piece = storage.read_snapshot(last, offset, len).await?;
+    if let Some((_, true)) = piece {
+        *sent = Some(last);
+    }
+    Ok(piece)
+}
+
+async fn execute<S: Storage>(storage: &S, task: SnapshotTask, sent: &mut Option<LogId>) -> Input {
     match task {
-        SnapshotTask::Read { to, last, offset, len } => {
-            let piece = storage.read_snapshot(last, offset, len).await;
-            let piece = piece.unwrap_or_else(|error| {
-                error!(%error, "cannot read the snapshot for another server");
-                None
-            });
-            Input::SnapshotRead { to, last, offset, piece }
-        }
+        SnapshotTask::Read { to, last, offset, len } => loop {
+            match read(storage, last, offset, len, sent).await {
+                Ok(piece) => break Input::SnapshotRead { to, last, offset, piece },
+                Err(error) => {
+                    error!(%error, "cannot read the snapshot for another server");
+                    if !is_temporary(&error) {
+                        break Input::SnapshotRead { to, last, offset, piece: None };
+                    }
+                    tokio::time::sleep(SAVE_RETRY).await;
+                }
+            }
+        },
         SnapshotTask::Write { last, offset, data } => {
             let end = offset + data.len() as u64;
             while let Err(error) = storage.write_snapshot_piece(last, offset, data.clone()).await {

@@ -59,6 +59,7 @@ pub fn report(event: &Event) {
         Event::PeerDenied { peer, what, count } => report_denial(peer, what, *count),
         Event::MembersChanged { change } => report_change(change),
         Event::LogIncomplete { last } => warn!(target: TARGET, %last, "{LOG_INCOMPLETE}"),
+        Event::DiskDamaged(cause) => error!(target: TARGET, "the disk has lost data: {cause}"),
         Event::LogRepaired => info!(target: TARGET, "the log is complete again"),
         Event::SnapshotInstalled { index } => {
             info!(target: TARGET, %index, "snapshot from the leader installed");

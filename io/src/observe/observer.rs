@@ -88,6 +88,7 @@ impl Observer {
             }
             Event::LogIncomplete { .. } => return self.lock().journal.set_log_incomplete(true),
             Event::LogRepaired => return self.lock().journal.set_log_incomplete(false),
+            Event::DiskDamaged(cause) => return self.lock().journal.on_damage(now, cause.clone()),
             Event::Missed(service) => return self.on_missed(service.clone()),
             _ => return,
         };

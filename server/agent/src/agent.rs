@@ -175,7 +175,7 @@ fn run_agent<S: Storage>(
         settings::agent(&config, Arc::clone(&context), found.node_id, encryption, clock::wall());
     log_start(&config, found.node_id);
     let (wal, wal_events) = (found.wal, found.wal_events);
-    let (is_log_incomplete, entropy) = (wal.is_incomplete(), ids.draw());
+    let (log, entropy) = (wal.state(), ids.draw());
     let rpc = rpc(&config, Preamble::new(settings.id.into(), &config.datacenter), files);
     let on_edge = edge.handle().clone();
     let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
@@ -211,7 +211,7 @@ fn run_agent<S: Storage>(
             now: Instant::START,
             max_format,
             entropy: Some(entropy),
-            is_log_incomplete,
+            log,
             has_join_addresses: joins,
             is_read_replica,
             security: Some(security),

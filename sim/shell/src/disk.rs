@@ -9,6 +9,7 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, LogId, Term};
 use tribune_core::Restored;
 use tribune_core::identity::SERVER_DIRECTORY;
+use tribune_core::shell::LogState;
 use tribune_local::PersistedFile;
 use tribune_raft::{Configuration, Entry, HardState, Payload, Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Store;
@@ -46,6 +47,12 @@ pub struct Disk {
     pub peers: Option<String>,
     /// Whether the log needs a repair.
     pub is_incomplete: bool,
+    /// The last entry before the log has lost its end, if its witness shows that.
+    witnessed: LogId,
+    /// Whether the log and the snapshots were damaged, and nothing has been written since.
+    is_replaced: bool,
+    /// Whether the newest snapshot cannot be sent.
+    pub is_snapshot_unreadable: bool,
     /// The number of flushes so far, from which their latencies are drawn.
     pub flushes: u64,
     /// The disk confirms no flush before this time.
@@ -78,6 +85,9 @@ impl Disk {
 
     /// Writes a batch, which is not durable until a flush has ended.
     pub fn submit(&mut self, batch: Persist) {
+        if std::mem::take(&mut self.is_replaced) {
+            self.is_incomplete = false;
+        }
         self.pending.push_back(batch);
     }
 
@@ -138,6 +148,22 @@ impl Disk {
         }
     }
 
+    /// Removes up to `count` entries from the end of the log, as the loss of its newest segment does.
+    pub fn lose_end(&mut self, count: usize) {
+        self.witnessed = self.witnessed.max(self.last_id());
+        (self.is_incomplete, self.replaced) = (true, None);
+        let needed = self.entries.partition_point(|it| it.id.index <= self.covered()).max(1);
+        let kept = self.entries.len().saturating_sub(count).max(needed).min(self.entries.len());
+        self.lost.extend(self.entries.drain(kept..).map(|it| it.id));
+    }
+
+    /// Makes the log and the snapshots useless. The other files stay.
+    pub fn lose_log(&mut self) {
+        let (files, members) = (std::mem::take(&mut self.files), std::mem::take(&mut self.members));
+        self.wipe();
+        (self.files, self.members, self.is_replaced) = (files, members, true);
+    }
+
     /// Replaces the disk of a crashed host by an empty one.
     pub fn wipe(&mut self) {
         let mut wiped = std::mem::take(&mut self.wiped);
@@ -163,9 +189,17 @@ impl Disk {
         self.replaced = None;
     }
 
+    /// Returns what a start finds out about the log.
+    pub fn log_state(&self) -> LogState {
+        if self.is_replaced {
+            return LogState::Damaged;
+        }
+        if self.is_incomplete { LogState::Incomplete(self.witnessed) } else { LogState::Complete }
+    }
+
     /// The log has all that damage may have destroyed.
     pub fn on_repaired(&mut self) {
-        self.is_incomplete = false;
+        (self.is_incomplete, self.witnessed) = (false, LogId::default());
         self.lost.clear();
     }
 
@@ -264,6 +298,7 @@ impl Disk {
 
     /// Saves a durable snapshot, unless there is a newer one.
     pub fn save(&mut self, meta: SnapshotMeta, bytes: Bytes) {
+        self.is_snapshot_unreadable = false;
         if self.covered() < meta.last.index {
             self.snapshots.push(Saved { meta, bytes });
             if SNAPSHOTS_MAX < self.snapshots.len() {
@@ -275,6 +310,9 @@ impl Disk {
     /// Returns a chunk of the snapshot `last`, and whether it is the last one.
     pub fn read(&self, last: LogId, offset: u64, len: u64) -> Option<(Bytes, bool)> {
         let saved = self.snapshots.iter().find(|it| it.meta.last == last)?;
+        if self.is_snapshot_unreadable && last.index == self.covered() {
+            return None;
+        }
         let end = saved.bytes.len() as u64;
         let (from, to) = (offset.min(end), offset.saturating_add(len).min(end));
         Some((saved.bytes.slice(from as usize..to as usize), to == end))

@@ -18,6 +18,7 @@
 //! | `features` | the data of all features on that network, through procedures that must lose nothing |
 //! | `transcript` | the requests for that |
 
+mod damage;
 #[doc(hidden)]
 pub mod features;
 pub(crate) mod forgery;
@@ -126,6 +127,17 @@ pub fn bootstrap(seed: u64, keep: bool) -> Outcome {
     })
 }
 
+/// Damages the files of one server after the other, and finally those of most.
+pub fn damage(seed: u64, keep: bool) -> Outcome {
+    judge(Datacenter::new(seed, keep), |datacenter| {
+        datacenter.settle()?;
+        datacenter.damage_minority()?;
+        datacenter.damage_snapshot()?;
+        datacenter.damage_minority()?;
+        datacenter.damage_majority()
+    })
+}
+
 /// Calls `play`. A panic is a violation too.
 fn judge(mut datacenter: Datacenter, play: impl FnOnce(&mut Datacenter) -> Checked) -> Outcome {
     let result = catch_panic(|| play(&mut datacenter));
@@ -143,7 +155,7 @@ fn judge(mut datacenter: Datacenter, play: impl FnOnce(&mut Datacenter) -> Check
 /// # Panics
 ///
 /// If a thread cannot be started.
-pub fn swarm(seeds: Range<u64>) -> Vec<(u64, Outcome)> {
+pub fn swarm(seeds: Range<u64>, run: fn(u64, bool) -> Outcome) -> Vec<(u64, Outcome)> {
     let threads = processors();
     let share = |thread| {
         seeds.clone().skip(thread).step_by(threads).map(|it| (it, run(it, false))).collect()

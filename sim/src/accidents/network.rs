@@ -118,7 +118,7 @@ impl Network {
             now: Instant::START,
             max_format: machine.max_format,
             entropy: Some(Uuid(self.rng.draw().into())),
-            is_log_incomplete: machine.disk.is_incomplete,
+            log: machine.disk.log_state(),
             has_join_addresses: true,
             is_read_replica: false,
             security: Some(Security { tls, ..Security::default() }),

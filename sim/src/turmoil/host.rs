@@ -216,7 +216,7 @@ impl Host {
             now: Instant::START,
             max_format: Format::NEWEST,
             entropy: Some(parts.ids.draw()),
-            is_log_incomplete: parts.wal.is_incomplete(),
+            log: parts.wal.state(),
             has_join_addresses: profile.settings.is_some(),
             is_read_replica: false,
             security: None,

@@ -304,7 +304,7 @@ impl World {
             now: Instant::START,
             max_format: Format::NEWEST,
             entropy: tracks_writes.then(|| host.new_id(n)),
-            is_log_incomplete: disk.is_incomplete,
+            log: disk.log_state(),
             has_join_addresses: false,
             is_read_replica: false,
             security: None,

@@ -114,7 +114,7 @@ fn an_agent_refuses_a_damaged_log_instead_of_truncating_it() {
     assert_eq!(agent.wait(), Some(1));
     let log = agent.log();
     assert!(log.contains("the write-ahead log is damaged"), "{log}");
-    assert!(log.contains("move its data directory aside and let it join again"), "{log}");
+    assert!(log.contains("move the content of the data directory aside"), "{log}");
 }
 
 #[test]
@@ -130,7 +130,8 @@ fn a_server_that_has_lost_its_log_advises_an_empty_directory() {
     fs::remove_dir_all(agent.data().join("raft/wal")).unwrap();
     agent.spawn();
     assert_eq!(agent.wait(), Some(1));
-    agent.expect_log("If the other servers have a quorum, move the data directory aside");
+    agent.expect_log("raft/wal is missing");
+    agent.expect_log("move the content of the data directory aside");
 }
 
 #[test]

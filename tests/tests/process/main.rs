@@ -18,6 +18,7 @@ mod cluster;
 mod command_line;
 mod compat;
 mod containers;
+mod damage;
 mod delivery;
 mod disclosure;
 mod dns;

@@ -12,6 +12,7 @@
 mod backup;
 mod bridge;
 mod cluster;
+mod damage;
 mod journal;
 mod lasting;
 mod lock_wait;
@@ -53,6 +54,8 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// The servers that have answered, by name, with their [flush time](Report::flush).
     pub servers: BTreeMap<String, Option<Duration>>,
+    /// Those with a [pass of the scrub](Report::scrub_age), and its age.
+    pub scrub_ages: BTreeMap<String, Duration>,
     /// The newest backups, the newer one first. The process adds them when it publishes a diagnosis.
     #[doc(hidden)]
     pub backups: Vec<BackupRecord>,
@@ -125,6 +128,9 @@ pub struct Report {
     #[doc(hidden)]
     #[n(8)]
     pub backups: Option<Vec<BackupRecord>>,
+    /// The time since a server has last read all its files. Releases up to 0.4.0 never do.
+    #[n(9)]
+    pub scrub_age: Option<Duration>,
 }
 
 impl Report {
@@ -135,7 +141,7 @@ impl Report {
         let advice =
             "Use a token of the cluster with operator:read, or run the diagnosis at a server.";
         let findings = vec![Severity::Notice.finding("withheld", &self.node, problem, advice)];
-        Self { flush: None, findings, backups: None, ..self }
+        Self { flush: None, findings, backups: None, scrub_age: None, ..self }
     }
 }
 

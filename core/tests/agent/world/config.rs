@@ -7,7 +7,7 @@ use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::Config;
 use tribune_core::config::{SEGMENT_META, Wan};
-use tribune_core::shell::Start;
+use tribune_core::shell::{LogState, Start};
 use tribune_raft as raft;
 use tribune_state::Format;
 
@@ -84,7 +84,7 @@ pub const fn plain_start(seed: u64, now: Instant) -> Start<'static> {
         now,
         max_format: Format::NEWEST,
         entropy: None,
-        is_log_incomplete: false,
+        log: LogState::Complete,
         has_join_addresses: false,
         is_read_replica: false,
         security: None,

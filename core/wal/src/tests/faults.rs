@@ -114,13 +114,13 @@ fn damage_to_the_last_flush_is_reported_if_an_empty_batch_follows() {
 }
 
 #[test]
-fn the_text_of_damage_has_its_position_and_the_next_steps() {
+fn the_text_of_damage_has_its_position_and_its_cause() {
     let log = Log::new();
     let place = log.ends[0];
     let text = recover(&log.with(1, |it| it[place.offset as usize + 20] ^= 4)).damage.unwrap();
     let text = text.to_string();
     assert!(text.contains(&format!("0000000000000001.wal offset {}", place.offset)), "{text}");
-    assert!(text.contains("move its data directory aside and let it join again"), "{text}");
+    assert!(text.contains("a checksum is wrong"), "{text}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use tribune_wal::{Position, SegmentId, Tail};
 
-use crate::disk::private;
+use crate::disk::{private, storage};
 use crate::platform;
 
 /// A directory of segments.
@@ -78,7 +78,8 @@ impl Device for Directory {
     fn remove(&self, id: SegmentId) -> io::Result<()> {
         // Open the directory first. If that fails, nothing was removed, and the caller can try again.
         let dir = File::open(&self.path)?;
-        fs::remove_file(self.path.join(id.to_string()))?;
+        // The disk may have lost the file.
+        storage::remove(&self.path.join(id.to_string()))?;
         dir.sync_all()
     }
 }

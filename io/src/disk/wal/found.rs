@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use tribune_wal::{Position, Recovered, Recovery, SegmentId, Witness};
+use tribune_wal::{Recovered, Recovery, SegmentId, Witness};
 
 use super::device::Directory;
 use super::{OpenError, Options, WITNESS, segment};
@@ -15,8 +15,8 @@ use crate::disk::lock::Lock;
 pub struct Found {
     /// The content. Its term and vote are the last known ones, also if the log has lost them.
     pub recovered: Recovered,
-    /// The position up to which the log has been durable, if it now ends before that.
-    pub lost_until: Option<Position>,
+    /// The witness, if the log now ends before it.
+    pub lost: Option<Witness>,
     pub(super) files: Directory,
     pub(super) ids: Vec<SegmentId>,
     pub(super) options: Options,
@@ -40,12 +40,12 @@ impl Found {
         }
 
         let path = dir.join(WITNESS);
-        let witness = read_witness(&path).map_err(OpenError::at(&path))?;
-        let lost_until = (recovered.tail.position() < witness.end).then_some(witness.end);
+        let witness = read_witness(&path).map_err(OpenError::at(&path))?.unwrap_or_default();
+        let lost = (recovered.tail.position() < witness.end).then_some(witness);
         if let Some(hard_state) = witness.lost_hard_state(recovered.hard_state) {
             recovered.hard_state = hard_state;
         }
-        Ok(Self { recovered, lost_until, files, ids, options, lock })
+        Ok(Self { recovered, lost, files, ids, options, lock })
     }
 }
 
@@ -70,11 +70,11 @@ fn recover(files: &Directory, ids: &[SegmentId], options: Options) -> Result<Rec
     Ok(recovery.finish())
 }
 
-/// The file is not flushed, so a power cut can leave it torn or missing. The default witness proves nothing.
-fn read_witness(path: &Path) -> io::Result<Witness> {
+/// Returns `None` if there is no such file. A power cut can tear it, which gives the default: that proves nothing.
+pub(super) fn read_witness(path: &Path) -> io::Result<Option<Witness>> {
     match fs::read(path) {
-        Ok(bytes) => Ok(Witness::read(&bytes).unwrap_or_default()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Witness::default()),
+        Ok(bytes) => Ok(Some(Witness::read(&bytes).unwrap_or_default())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -1,19 +1,22 @@
 //! Opens a log for writing.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use rustix::io::Errno;
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_wal::{Damage, Recovered, SegmentId};
+use tribune_core::shell::LogState;
+use tribune_wal::{Cause, Damage, Recovered, SegmentId, Witness};
 
 use super::device::Device;
+use super::found::read_witness;
 use super::segment_allocator::{SegmentAllocator, Shared, State};
 use super::writer::Writer;
-use super::{Batch, Event, Found, INCOMPLETE, WITNESS, Wal};
+use super::{Batch, Event, Found, INCOMPLETE, Segments, WITNESS, Wal};
 use crate::disk::lock::{Lock, LockError};
 use crate::disk::private;
 
@@ -21,7 +24,8 @@ use crate::disk::private;
 pub struct MappedWal {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    is_incomplete: bool,
+    state: LogState,
+    segments: Segments,
     /// Dropped last, after the threads that write to the directory have stopped.
     _lock: Lock,
 }
@@ -39,7 +43,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { segment_len: 64 << 20, needed: Index(0), covered: Index(0) }
+        Self { segment_len: 8 << 20, needed: Index(0), covered: Index(0) }
     }
 }
 
@@ -50,7 +54,7 @@ pub enum OpenError {
     #[error(transparent)]
     Lock(#[from] LockError),
 
-    /// Confirmed data is lost. The text tells the operator what to do. The server must not start.
+    /// Confirmed data is lost, so the log must not be used.
     #[error("{}: {damage}", .dir.display())]
     Damaged {
         /// The directory of the log.
@@ -70,6 +74,15 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Whether the disk has lost data. Otherwise another release, user or attempt may open the log.
+    pub fn is_loss(&self) -> bool {
+        match self {
+            Self::Damaged { damage, .. } => !matches!(damage.cause, Cause::Version { .. }),
+            Self::Io { error, .. } => Errno::from_io_error(error) == Some(Errno::IO),
+            Self::Lock(_) => false,
+        }
+    }
+
     /// Returns a function that adds `path` to an error of the system.
     pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_owned();
@@ -95,13 +108,14 @@ impl Found {
         events: UnboundedSender<Event>,
         device: Arc<dyn Device>,
     ) -> Result<(MappedWal, Recovered), OpenError> {
-        let Self { mut recovered, lost_until, files, ids, options, lock } = self;
+        let Self { mut recovered, lost, files, ids, options, lock } = self;
         let (dir, failed) = (files.path.as_path(), OpenError::at);
         let mark = dir.join(INCOMPLETE);
-        if recovered.torn || lost_until.is_some() {
-            private::create(&mark).and_then(|_| files.sync()).map_err(failed(&mark))?;
+        if recovered.torn || lost.is_some() {
+            write_mark(&mark, lost).and_then(|()| files.sync()).map_err(failed(&mark))?;
         }
-        let is_incomplete = mark.try_exists().map_err(failed(&mark))?;
+        let marked = read_witness(&mark).map_err(failed(&mark))?;
+        let state = marked.map_or(LogState::Complete, |it| LogState::Incomplete(it.last));
 
         let end = recovered.tail.position();
         let next_id = end.segment.next();
@@ -139,20 +153,40 @@ impl Found {
         let tail = recovered.tail;
         let mut writer =
             Writer::new(Arc::clone(&shared), events.clone(), options.segment_len, tail, segment);
-        writer.keep_witness(&dir.join(WITNESS), recovered.hard_state);
+        writer.keep_witness(&dir.join(WITNESS), &recovered);
         writer.confirm_recovered().map_err(failed(&dir.join(end.segment.to_string())))?;
+        files.sync().map_err(failed(dir))?;
         let path = dir.to_owned();
+        let segments =
+            Segments { shared: Arc::clone(&shared), path: path.clone(), covered: options.covered };
         let allocator =
             SegmentAllocator { shared: Arc::clone(&shared), device, events, path, full: false };
 
-        let mut wal = MappedWal { shared, threads: Vec::new(), is_incomplete, _lock: lock };
+        let mut wal = MappedWal { shared, threads: Vec::new(), state, segments, _lock: lock };
         wal.spawn("wal-writer", move || writer.run()).map_err(failed(dir))?;
         wal.spawn("wal-allocator", move || allocator.run()).map_err(failed(dir))?;
         Ok((wal, recovered))
     }
 }
 
+/// Creates the file [`INCOMPLETE`], with the witness of the latest entry that is known to be lost. Without one it stays
+/// empty, and so fits on a full disk.
+fn write_mark(path: &Path, lost: Option<Witness>) -> io::Result<()> {
+    let earlier = read_witness(path)?.unwrap_or_default();
+    let mut file = private::open(path)?;
+    let Some(lost) = lost.filter(|it| earlier.last < it.last) else { return Ok(()) };
+    let mut bytes = Vec::new();
+    lost.put(&mut bytes);
+    file.write_all(&bytes)?;
+    file.sync_data()
+}
+
 impl MappedWal {
+    /// The segments in use, for the scrub.
+    pub fn segments(&self) -> Segments {
+        self.segments.clone()
+    }
+
     fn spawn(&mut self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let thread = thread::Builder::new().name(name.to_owned());
         self.threads.push(thread.spawn(bug::carry(work))?);
@@ -177,8 +211,8 @@ impl Wal for MappedWal {
         self.shared.allocator.notify_one();
     }
 
-    fn is_incomplete(&self) -> bool {
-        self.is_incomplete
+    fn state(&self) -> LogState {
+        self.state
     }
 }
 

@@ -34,19 +34,22 @@
 //! * **An idle writer confirms the last flush.** One second after the flush, it appends an empty batch
 //!   without flushing it. If the flushed data is damaged later, this batch proves that the damage is not a
 //!   torn tail (see `tribune_wal`). Opening a log also appends an empty batch, and flushes it.
-//! * **A new term or vote is confirmed at once,** by an empty batch and a second flush before it is reported. Raft
-//!   can repair the loss of entries, but not that of a vote.
-//! * **A discarded tail leaves a mark.** It may have had acknowledged entries, so the empty file [`INCOMPLETE`] is
+//! * **A new term or vote is confirmed at once,** by an empty batch and by the witness, which are both flushed before
+//!   it is reported. Raft can repair the loss of entries, but not that of a vote.
+//! * **A discarded tail leaves a mark.** It may have had acknowledged entries, so the file [`INCOMPLETE`] is
 //!   durable before the tail is cleared. The caller deletes it when Raft has repaired the log.
 //! * **A witness shows a lost end.** After each flush and before its report, the writer overwrites the file
-//!   [`WITNESS`], and does not flush it. A log that ends before its witness gets the mark too, and gets its term and
-//!   vote back. After a power cut, the witness can be as old as the kernel's writeback allows, 30 seconds by default.
+//!   [`WITNESS`], and does not flush it. A log that ends before its witness gets its term and vote back, and the mark
+//!   gets a copy of that witness. After a power cut, the witness can be as old as the kernel's writeback allows, 30
+//!   seconds by default.
 
 mod device;
 mod found;
 mod mapped;
 mod memory;
 mod pace;
+mod replacement;
+mod scrub;
 mod segment;
 mod segment_allocator;
 #[cfg(test)]
@@ -56,11 +59,14 @@ mod writer;
 use std::io;
 
 use tribune_base::id::Index;
+use tribune_core::shell::LogState;
 use tribune_wal::Record;
 
 pub use found::Found;
 pub use mapped::{MappedWal, OpenError, Options};
 pub use memory::MemoryWal;
+pub use replacement::Replacement;
+pub use scrub::Segments;
 
 /// Records that become durable together or not at all. Batches become durable in the order in which they were
 /// submitted.
@@ -72,7 +78,7 @@ pub struct Batch {
     pub records: Vec<Record>,
 }
 
-/// A report from the log.
+/// A report from the log, or from the [scrub](super::scrub).
 #[derive(Debug)]
 pub enum Event {
     /// All batches up to and including this `seq` are durable.
@@ -84,6 +90,15 @@ pub enum Event {
 
     /// The log can create segments again.
     Space,
+
+    /// The disk has lost or changed data. The text says where.
+    Damaged(String),
+
+    /// A new snapshot must replace damaged files, and the log up to this entry.
+    NeedsSnapshot(Index),
+
+    /// The scrub has read all files.
+    Scrubbed,
 
     /// The disk failed. This is the last report, and the process must stop.
     Failed(io::Error),
@@ -109,8 +124,8 @@ pub trait Wal: Send {
     fn forget(&mut self, through: Index);
 
     /// Whether the log may have lacked acknowledged entries when it was opened.
-    fn is_incomplete(&self) -> bool {
-        false
+    fn state(&self) -> LogState {
+        LogState::Complete
     }
 }
 
@@ -124,7 +139,7 @@ impl Wal for Box<dyn Wal> {
         (**self).forget(through);
     }
 
-    fn is_incomplete(&self) -> bool {
-        (**self).is_incomplete()
+    fn state(&self) -> LogState {
+        (**self).state()
     }
 }

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::id::Index;
-use tribune_wal::SegmentId;
+use tribune_wal::{Position, SegmentId};
 
 use super::device::{Device, Segment};
 use super::pace::Pace;
 use super::{Batch, Event};
+use crate::disk::damage::is_out_of_files;
 
 /// The state that the two threads and the owner of the log share.
 pub(super) struct Shared {
@@ -33,6 +34,10 @@ pub(super) struct State {
     pub(super) is_writer_idle: bool,
     /// For the writer: the next segment, if it exists.
     pub(super) prepared: Option<Box<dyn Segment>>,
+    /// For the writer: a segment in which it must not continue.
+    pub(super) damaged: Option<SegmentId>,
+    /// For the scrub: the end of the last flush.
+    pub(super) durable: Position,
     /// For the allocator: the segment to create, and its length.
     pub(super) wanted: Option<(SegmentId, u64)>,
     /// For the allocator: the segments in use, with the index of the first entry in each.
@@ -228,12 +233,6 @@ impl SegmentAllocator {
 /// Returns whether `error` means that the disk is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// Returns whether `error` means that the process or the system has too many open files: `EMFILE` or
-/// `ENFILE`.
-fn is_out_of_files(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(23 | 24))
 }
 
 /// The pause after an error because of a full disk or too many open files.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tribune_base::id::{Index, ServerId, Term};
+use tribune_core::shell::LogState;
 use tribune_wal::{Entry, HardState, Record, Recovered};
 
 use self::device::{Hook, HookedDevice};
@@ -88,6 +89,10 @@ struct Log {
 }
 
 impl Log {
+    fn is_incomplete(&self) -> bool {
+        self.wal.state() != LogState::Complete
+    }
+
     fn submit(&mut self, records: Vec<Record>) -> u64 {
         self.seq += 1;
         self.wal.submit(Batch { seq: self.seq, records });
@@ -106,7 +111,12 @@ impl Log {
             match self.event() {
                 Event::Persisted(upto) if seq <= upto => return,
                 Event::Persisted(_) => (),
-                other @ (Event::NoSpace(_) | Event::Space | Event::Failed(_)) => {
+                other @ (Event::NoSpace(_)
+                | Event::Space
+                | Event::Failed(_)
+                | Event::Damaged(_)
+                | Event::NeedsSnapshot(_)
+                | Event::Scrubbed) => {
                     panic!("{other:?}")
                 }
             }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tracing::warn;
 use tribune_base::bug;
-use tribune_base::id::Index;
-use tribune_wal::{HardState, Record, SegmentId, Tail, Witness};
+use tribune_base::id::{Index, LogId};
+use tribune_wal::{HardState, Record, Recovered, SegmentId, Tail, Witness};
 
 use super::device::Segment;
 use super::segment_allocator::Shared;
@@ -51,6 +51,8 @@ pub(super) struct Writer {
 
     /// The file of the [`Witness`].
     witness: Option<File>,
+    /// The last entry in the encoded batches, or zero if a truncation has followed it.
+    last: LogId,
     /// A term and vote that only the witness has. The next batch writes them to the log again.
     lost_hard_state: Option<HardState>,
 }
@@ -59,6 +61,7 @@ pub(super) struct Writer {
 enum Task {
     Flush,
     Confirm,
+    LeaveSegment,
     Stop,
 }
 
@@ -86,13 +89,17 @@ impl Writer {
             pending: VecDeque::new(),
             needs_segment: false,
             witness: None,
+            last: LogId::default(),
             lost_hard_state: None,
         }
     }
 
-    /// Records the end of each flush in the file `path`. `hard_state` is the last known one.
-    pub(super) fn keep_witness(&mut self, path: &Path, hard_state: HardState) {
-        self.lost_hard_state = Some(hard_state).filter(|it| *it != self.tail.hard_state());
+    /// Records the end of each flush in the file `path`.
+    pub(super) fn keep_witness(&mut self, path: &Path, recovered: &Recovered) {
+        self.lost_hard_state =
+            Some(recovered.hard_state).filter(|it| *it != self.tail.hard_state());
+        self.last =
+            recovered.entries.last().map(|it| LogId::new(it.term, it.index)).unwrap_or_default();
         match private::open(path) {
             Ok(file) => self.witness = Some(file),
             // A server must start on a full disk.
@@ -105,7 +112,8 @@ impl Writer {
     /// Overwrites the witness, without a flush. Call this when all batches are durable and the buffer is empty.
     fn write_witness(&mut self) {
         let Some(file) = &self.witness else { return };
-        let witness = Witness { end: self.tail.confirmed(), hard_state: self.tail.hard_state() };
+        let hard_state = self.lost_hard_state.unwrap_or_else(|| self.tail.hard_state());
+        let witness = Witness { end: self.tail.confirmed(), last: self.last, hard_state };
         witness.put(&mut self.buffer);
         // After an error, the earlier witness is still true.
         _ = file.write_all_at(&self.buffer, 0);
@@ -117,13 +125,17 @@ impl Writer {
         if bug!(W16) {
             return Ok(());
         }
+        self.write_witness();
         self.confirm_durably()?;
+        self.shared.lock().durable = self.tail.confirmed();
         self.shared.set_room(self.room());
         Ok(())
     }
 
-    /// Appends an empty batch and flushes it, so that later damage to the log cannot pass for a torn tail.
+    /// Flushes the witness and an empty batch, so that later damage to the log cannot pass for a torn tail.
     fn confirm_durably(&mut self) -> io::Result<()> {
+        // After an error, the log still has the vote.
+        _ = self.witness.as_ref().map(File::sync_data);
         self.append_empty_batch()?;
         self.sync_empty_batch()
     }
@@ -140,6 +152,7 @@ impl Writer {
             let result = match self.wait() {
                 Task::Flush => self.flush(),
                 Task::Confirm => self.append_empty_batch().map(|()| self.shared.set_room(0)),
+                Task::LeaveSegment => self.leave_segment(),
                 Task::Stop => return self.stop(),
             };
             if let Err(error) = result {
@@ -163,6 +176,9 @@ impl Writer {
         loop {
             if state.closed {
                 return Task::Stop;
+            }
+            if state.damaged == Some(self.tail.position().segment) && state.prepared.is_some() {
+                return Task::LeaveSegment;
             }
             self.pending.append(&mut state.queue);
             let is_waiting = self.needs_segment && state.prepared.is_none();
@@ -196,11 +212,7 @@ impl Writer {
             let reserve = if has_vote || self.has_vote { Tail::batch_len(&[]) } else { 0 };
             let batch_len = Tail::batch_len(&batch.records) + reserve;
             if self.room() < batch_len as u64 {
-                self.write_and_sync()?;
-                // The next segment continues the empty batch of an idle writer.
-                if self.tail.confirmed() < self.tail.position() {
-                    self.sync_empty_batch()?;
-                }
+                self.finish_segment()?;
                 if !self.rotate(batch_len) {
                     self.needs_segment = true;
                     self.shared.set_room(0);
@@ -209,12 +221,31 @@ impl Writer {
             }
             if let Some(batch) = self.pending.pop_front() {
                 self.tail.append(&batch.records, &mut self.buffer);
+                self.last = last_entry(&batch.records).unwrap_or(self.last);
                 self.buffered_seq = Some(batch.seq);
                 self.has_vote |= has_vote;
             }
             if FLUSH_LEN_MAX <= self.buffer.len() {
                 break;
             }
+        }
+        self.write_and_sync()
+    }
+
+    /// Makes all of the current segment durable. The next one continues also the empty batch of an idle writer.
+    fn finish_segment(&mut self) -> io::Result<()> {
+        self.write_and_sync()?;
+        if self.tail.confirmed() < self.tail.position() {
+            self.sync_empty_batch()?;
+        }
+        Ok(())
+    }
+
+    /// Continues in the next segment, so that a snapshot can replace the current one.
+    fn leave_segment(&mut self) -> io::Result<()> {
+        self.finish_segment()?;
+        if self.rotate(Tail::batch_len(&[])) {
+            self.tail.append(&[], &mut self.buffer);
         }
         self.write_and_sync()
     }
@@ -244,8 +275,10 @@ impl Writer {
             _ = self.events.send(Event::Persisted(seq));
         }
         self.shared.set_room(self.room());
+        let mut state = self.shared.lock();
+        state.durable = self.tail.confirmed();
         if let Some(new_segment) = self.new_segment.take() {
-            self.shared.lock().segments.push_back(new_segment);
+            state.segments.push_back(new_segment);
             self.shared.allocator.notify_one();
         }
         Ok(())
@@ -310,6 +343,15 @@ impl Writer {
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_LEN_KEPT);
     }
+}
+
+/// The last entry after `records`, if they change it. A truncation gives zero, because the term before it is unknown.
+fn last_entry(records: &[Record]) -> Option<LogId> {
+    records.iter().rev().find_map(|it| match it {
+        Record::Entry(entry) => Some(LogId::new(entry.term, entry.index)),
+        Record::Truncate { .. } => Some(LogId::default()),
+        Record::HardState(_) => None,
+    })
 }
 
 /// The time without a flush after which the writer appends an empty batch.

@@ -1,20 +1,18 @@
 //! Restores the state of an agent from its data directory.
 
+mod raft_files;
+
 use std::path::Path;
-use std::{panic, thread};
 
 use tokio::sync::mpsc;
-use tracing::{info, warn};
-use tribune_base::cbor;
-use tribune_base::id::{Index, NodeId};
+use tribune_base::id::NodeId;
+use tribune_io::format0;
 use tribune_io::lock::Lock;
-use tribune_io::storage::{FileStorage, SNAPSHOTS};
-use tribune_io::wal::{Event, Found, MappedWal, MemoryWal, Options, WITNESS, Wal};
-use tribune_io::{format0, raft_log, snapshot};
+use tribune_io::storage::{FileStorage, LOG};
+use tribune_io::wal::{Event, MemoryWal, Wal};
 use tribune_local::{CheckDefinition, ServiceDefinition};
-use tribune_raft::{Configuration, Payload, SnapshotMeta};
-use tribune_state::Format;
 
+use self::raft_files::{Opened, newest_configuration};
 use super::{Failed, identity, recovery};
 use crate::config::Config;
 
@@ -84,16 +82,8 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let storage = FileStorage::new(dir);
     storage.prepare().map_err(|it| in_dir(&it))?;
 
-    let snapshots = dir.join(SNAPSHOTS);
-    let (meta, snapshot_len, chunks) = newest_snapshot(&snapshots)?;
     let (events, wal_events) = mpsc::unbounded_channel();
-    // The snapshot and the log are read at the same time.
-    let restore = move || chunks.map(snapshot::restore).transpose();
-    let store = thread::Builder::new().name("restore".into()).spawn(restore);
-    let store = store.map_err(|it| Failed::new("threads cannot be started", it))?;
-    let (wal, raft) = open_log(dir, config, node_id, meta, snapshot_len, events)?;
-    let store = store.join().unwrap_or_else(|it| panic::resume_unwind(it));
-    let store = store.map_err(|it| Failed::new(snapshots.display(), it))?.unwrap_or_default();
+    let Opened { wal, raft, store } = raft_files::open(dir, config, node_id, events)?;
     let recover = recovery::read(dir, &raft, node_id)?;
     if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
         check_membership(&raft, node_id)?;
@@ -113,79 +103,7 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
         services,
         checks,
     };
-    Ok(Restored { node_id, core, wal: Box::new(wal), wal_events, _lock: Some(lock) })
-}
-
-/// Opens the log, and checks that it continues the snapshot `meta`.
-fn open_log(
-    dir: &Path,
-    config: &Config,
-    node_id: NodeId,
-    meta: Option<SnapshotMeta>,
-    snapshot_len: u64,
-    events: mpsc::UnboundedSender<Event>,
-) -> Result<(MappedWal, tribune_raft::Restored), Failed> {
-    let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
-    let covered = meta.as_ref().map_or(0, |it| it.last.index.0);
-    // Raft compares the last entry of the snapshot with the log. Only followers that lag need earlier ones.
-    let needed = Index(covered.saturating_sub(config.raft.trailing_logs));
-    let options = Options { needed, covered: Index(covered), segment_len: config.segment_len };
-    let found = Found::read(&dir.join(LOG), options).map_err(|it| in_dir(&it))?;
-    let recovered = &found.recovered;
-    if covered + 1 < recovered.first.0 {
-        return Err(in_dir(&format!(
-            "the log begins at entry {}, and the newest snapshot ends at {covered}: the entries \
-             between them are lost. {DAMAGE_REMEDY}",
-            recovered.first
-        )));
-    }
-    let snapshot_term = meta.as_ref().map_or_else(Default::default, |it| it.last.term);
-    if recovered.hard_state.term < snapshot_term {
-        return Err(in_dir(&format!(
-            "the newest snapshot has term {snapshot_term}, but the newest term in the log \
-             is {}: the log was removed or is older. {DAMAGE_REMEDY}",
-            recovered.hard_state.term
-        )));
-    }
-    info!(
-        entries = recovered.entries.len(),
-        snapshot = covered,
-        "state recovered from the data directory"
-    );
-    let raft = raft_log::restored(recovered, meta, snapshot_len).map_err(|it| in_dir(&it))?;
-    check_formats(&raft.entries)?;
-    check_lost_end(&found, &dir.join(LOG), &raft, node_id)?;
-    let (wal, _) = found.open(events).map_err(|it| in_dir(&it))?;
-    Ok((wal, raft))
-}
-
-/// Refuses a log that has lost its end, unless it names other voters, with which Raft repairs it.
-fn check_lost_end(
-    found: &Found,
-    log: &Path,
-    raft: &tribune_raft::Restored,
-    id: NodeId,
-) -> Result<(), Failed> {
-    let Some(lost_until) = found.lost_until else { return Ok(()) };
-    if newest_configuration(raft).is_some_and(|it| !it.is_lone_voter(id.into())) {
-        return Ok(());
-    }
-    let why = format!(
-        "the write-ahead log in {} has lost its end: it reached to {lost_until}. Check the disk, and put that file \
-         back. If other servers have a quorum, empty the data directory instead. To start without the lost \
-         writes, delete {}",
-        log.display(),
-        log.join(WITNESS).display()
-    );
-    Err(Failed::new("data_dir", why))
-}
-
-fn newest_configuration(raft: &tribune_raft::Restored) -> Option<&Configuration> {
-    let appended = raft.entries.iter().rev().find_map(|it| match &it.payload {
-        Payload::Configuration(configuration) => Some(&**configuration),
-        Payload::Empty | Payload::Command(_) => None,
-    });
-    appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration))
+    Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
 }
 
 /// Refuses a data directory that belongs to a server of the original. The agent would otherwise start with
@@ -199,21 +117,6 @@ fn refuse_foreign_state(dir: &Path) -> Result<(), Failed> {
         "{} is the state of a Consul server, which Tribune cannot read. Choose an empty directory, \
          and copy the data with `tribune import`",
         foreign.display()
-    );
-    Err(Failed::new("data_dir", why))
-}
-
-/// Refuses a log that this release cannot apply, before the server votes or writes.
-fn check_formats(entries: &[tribune_raft::Entry]) -> Result<(), Failed> {
-    let formats = entries.iter().filter_map(|it| match &it.payload {
-        Payload::Command(bytes) => Format::of_entry(bytes),
-        Payload::Empty | Payload::Configuration(_) => None,
-    });
-    let Some(format) = formats.max().filter(|it| Format::NEWEST < *it) else { return Ok(()) };
-    let why = format!(
-        "the log has format {format}, and this release supports formats up to {}: the cluster has used \
-         features of a later release. Install that release again. No data is lost",
-        Format::NEWEST
     );
     Err(Failed::new("data_dir", why))
 }
@@ -232,21 +135,6 @@ fn check_membership(raft: &tribune_raft::Restored, id: NodeId) -> Result<(), Fai
     Err(Failed::new("data_dir", why))
 }
 
-fn newest_snapshot(
-    dir: &Path,
-) -> Result<(Option<SnapshotMeta>, u64, Option<snapshot::Chunks>), Failed> {
-    let failed = |why: &dyn std::fmt::Display| Failed::new(dir.display(), why);
-    let Some(loaded) = snapshot::load_newest(dir).map_err(|it| failed(&it))? else {
-        return Ok((None, 0, None));
-    };
-    for warning in &loaded.warnings {
-        warn!("{warning}. The agent uses an older snapshot and the log instead. Check the disk");
-    }
-    let configuration = cbor::decode(&loaded.meta);
-    let configuration = configuration.map_err(|it| failed(&it))?;
-    Ok((Some(SnapshotMeta { last: loaded.last, configuration }), loaded.len, Some(loaded.chunks)))
-}
-
 /// Returns the services and checks that the configuration files define.
 pub(super) fn definitions(
     config: &Config,
@@ -261,22 +149,4 @@ pub(super) fn definitions(
         parsed.map_err(|error| Failed::new(&it.origin, error))
     });
     Ok((services.collect::<Result<_, _>>()?, checks.collect::<Result<_, _>>()?))
-}
-
-/// An old copy lacks writes that this server has acknowledged, so it is the last resort.
-const DAMAGE_REMEDY: &str = "If the other servers have a quorum, move the data directory aside, and start this server \
-    with an empty one. Otherwise recover the cluster from another server, or restore a backup";
-
-/// The directory of the Raft log inside the data directory.
-const LOG: &str = "raft/wal";
-
-#[test]
-fn a_log_with_an_entry_of_a_later_release_is_refused() {
-    let entry = |format: u64| tribune_raft::Entry {
-        id: Default::default(),
-        payload: Payload::Command(cbor::encode(&format)),
-    };
-    assert!(check_formats(&[entry(1), entry(Format::NEWEST.0)]).is_ok());
-    let refusal = check_formats(&[entry(1), entry(99), entry(1)]).unwrap_err().to_string();
-    assert!(refusal.contains("the log has format 99"), "{refusal}");
 }

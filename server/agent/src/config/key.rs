@@ -204,6 +204,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("raft_snapshot_threshold", Int),
     honoured("raft_snapshot_interval", Duration),
     honoured("raft_trailing_logs", Int),
+    honoured("raft_scrub_interval", Duration),
     honoured("max_format", Uint),
     unneeded("raft_prevote_disabled", Bool),
     unneeded("raft_boltdb", Raw),

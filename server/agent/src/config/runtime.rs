@@ -309,6 +309,8 @@ pub struct Raft {
     pub snapshot_interval: Duration,
     /// The number of log entries to keep behind a snapshot, for followers that lag.
     pub trailing_logs: u64,
+    /// The pause before each pass of the scrub.
+    pub scrub_interval: Duration,
 }
 
 /// The initial autopilot settings of a cluster that has none yet.

@@ -93,6 +93,7 @@ impl Checker<'_> {
             snapshot_threshold: positive("raft_snapshot_threshold", 16_384),
             snapshot_interval: if interval.is_zero() { Duration::from_secs(30) } else { interval },
             trailing_logs: positive("raft_trailing_logs", 10_240),
+            scrub_interval: self.span("raft_scrub_interval", "1h").max(Duration::from_secs(1)),
         }
     }
 

@@ -94,6 +94,9 @@ enum Task {
     Access(AccessArguments),
     /// Run seeds with pairs of operators' accidents.
     Accidents {
+        /// Damage the files of servers instead.
+        #[arg(long)]
+        damage: bool,
         /// Run only this seed, and print its events.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
@@ -358,16 +361,19 @@ fn execute(task: Task) -> Verdict {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
         Task::Access(arguments) => access(&arguments),
-        Task::Accidents { seed, seeds, first } => Ok(run_accidents(seed, first, seeds)),
+        Task::Accidents { damage, seed, seeds, first } => {
+            Ok(run_accidents(damage, seed, first, seeds))
+        }
         Task::Meta { seeds, print } => meta(seeds, print),
         Task::Gossip(arguments) => gossip(&arguments),
     }
 }
 
-fn run_accidents(seed: Option<u64>, first: u64, seeds: u64) -> bool {
+fn run_accidents(damage: bool, seed: Option<u64>, first: u64, seeds: u64) -> bool {
+    let run = if damage { accidents::damage } else { accidents::run };
     let outcomes = match seed {
-        Some(seed) => vec![(seed, accidents::run(seed, true))],
-        None => accidents::swarm(first..first.saturating_add(seeds)),
+        Some(seed) => vec![(seed, run(seed, true))],
+        None => accidents::swarm(first..first.saturating_add(seeds), run),
     };
     let (mut failures, mut acknowledged, mut halts) = (0, 0, 0);
     for (seed, outcome) in &outcomes {
@@ -375,13 +381,9 @@ fn run_accidents(seed: Option<u64>, first: u64, seeds: u64) -> bool {
             println!("{line}");
         }
         if let Some(it) = &outcome.violation {
-            println!(
-                "seed {seed} {:?}: {} at {}: {}",
-                accidents::plan(*seed),
-                it.id,
-                it.at,
-                it.text
-            );
+            let plan =
+                if damage { String::new() } else { format!(" {:?}", accidents::plan(*seed)) };
+            println!("seed {seed}{plan}: {} at {}: {}", it.id, it.at, it.text);
             failures += 1;
         }
         (acknowledged, halts) = (acknowledged + outcome.acknowledged, halts + outcome.halts);

@@ -11,7 +11,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::join::Source;
 use tribune_core::rpc::{self, Forward, IncomingId, Peer, Reply, RpcError};
 use tribune_core::security::{Security, TlsStatus};
-use tribune_core::shell::Start;
+use tribune_core::shell::{LogState, Start};
 use tribune_core::{
     Agent, Attempt, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
     WriteOrder,
@@ -66,7 +66,7 @@ impl World {
             now: Instant::START,
             max_format: Format::NEWEST,
             entropy: None,
-            is_log_incomplete: false,
+            log: LogState::Complete,
             has_join_addresses: false,
             is_read_replica: false,
             security: Some(Security { tls, ..Security::default() }),

@@ -260,6 +260,11 @@ const METRICS: &[Metric] = &[
         Gauges(lags),
     ),
     Metric(
+        "raft.scrub.age",
+        "Seconds since this server has last read its log and its snapshots from the disk.",
+        Gauge(|it| Some(it.process.diagnosis.scrub_ages.get(&*it.agent.node)?.as_secs() as f64)),
+    ),
+    Metric(
         "raft.snapshot.persist",
         "Time to write a snapshot, in ms.",
         Samples(Timer::RaftSnapshot),

@@ -72,7 +72,9 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     findings.dedup_by(|a, b| a.is_same(b));
     findings.sort();
     let servers = all.reports().map(|it| (it.node.clone(), it.flush)).collect();
-    Diagnosis { node: own.node.clone(), findings, servers, backups: Vec::new() }
+    let scrub_ages =
+        all.reports().filter_map(|it| Some((it.node.clone(), it.scrub_age?))).collect();
+    Diagnosis { node: own.node.clone(), findings, servers, scrub_ages, backups: Vec::new() }
 }
 
 /// A server that has taken the address of a stopped one answers for both, and must count only once.

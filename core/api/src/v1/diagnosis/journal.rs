@@ -29,6 +29,10 @@ pub struct Journal {
     pub(super) exclusion: Option<Exclusion>,
     /// Whether this server may lack entries that it has acknowledged.
     pub(super) is_log_incomplete: bool,
+    /// When this server has last found damage on its disk, and where.
+    pub(super) damage: Option<(Instant, String)>,
+    /// When the last pass of the scrub has ended.
+    pub(super) scrubbed_at: Option<Instant>,
     /// When the agent at each address has last shown a certificate of an unknown authority.
     pub(super) foreign_authorities: BTreeMap<SocketAddr, Instant>,
     /// A sentence about the heaviest caller of the last minute.
@@ -96,11 +100,6 @@ impl Journal {
     /// A scheduled backup has ended, with this error if it failed.
     pub fn on_backup(&mut self, error: Option<String>) {
         self.backup_error = error;
-    }
-
-    /// This server has lost the end of its log, or has all of it again.
-    pub const fn set_log_incomplete(&mut self, is_incomplete: bool) {
-        self.is_log_incomplete = is_incomplete;
     }
 
     /// The incidents that are at most `age` old.

@@ -25,6 +25,7 @@ impl Journal {
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
             findings.extend(self.incomplete_log(node));
+            findings.extend(self.damaged_disk(now, node, server));
             findings.extend(state_size(node, server));
             findings.extend(self.elections(now));
             findings.extend(self.flapping(now));
@@ -68,6 +69,7 @@ impl Journal {
             findings,
             last: server.map(|it| it.last),
             backups: Some(self.backups.clone()),
+            scrub_age: self.scrubbed_at.map(|it| now.since(it)),
         }
     }
 
@@ -99,14 +101,6 @@ impl Journal {
         let advice = "If the other servers have a leader, copy cluster.key from the data directory of one of them, \
                       and restart this one.";
         Some(Critical.finding("cluster_key", node, problem, advice))
-    }
-
-    fn incomplete_log(&self, node: &str) -> Option<Finding> {
-        let problem = format!(
-            "{node} has lost the end of its log. Until a leader has sent it again, an election may need all servers."
-        );
-        let advice = "Start the other servers. Unless the machine has crashed during a write, check its disk.";
-        self.is_log_incomplete.then(|| Warning.finding("log_incomplete", node, problem, advice))
     }
 
     fn elections(&self, now: Instant) -> Option<Finding> {

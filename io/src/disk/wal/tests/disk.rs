@@ -150,16 +150,16 @@ fn a_torn_tail_is_overwritten_with_zeros() {
 fn a_log_stays_incomplete_from_the_loss_of_its_tail_until_the_mark_is_deleted() {
     let dir = Dir::new("incomplete");
     let mut log = dir.open().unwrap();
-    assert!(!log.wal.is_incomplete());
+    assert!(!log.is_incomplete());
     log.write(vec![entry(1)]);
     drop(log);
     dir.change(1, |it| it[700] ^= 1);
     for is_torn in [true, false] {
         let log = dir.open().unwrap();
-        assert_eq!((log.recovered.torn, log.wal.is_incomplete()), (is_torn, true));
+        assert_eq!((log.recovered.torn, log.is_incomplete()), (is_torn, true));
     }
     fs::remove_file(dir.0.join(INCOMPLETE)).unwrap();
-    assert!(!dir.open().unwrap().wal.is_incomplete());
+    assert!(!dir.open().unwrap().is_incomplete());
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn a_log_with_damaged_confirmed_data_is_not_opened() {
     let Err(error) = dir.open() else { panic!("a damaged log was opened") };
     assert!(matches!(&error, OpenError::Damaged { damage, .. } if damage.at.segment.0 == 3));
     let text = error.to_string();
-    for wanted in [&dir.0.display().to_string(), "0000000000000003.wal offset 2", "join again"] {
+    for wanted in [&dir.0.display().to_string(), "0000000000000003.wal offset 2"] {
         assert!(text.contains(wanted), "{text}");
     }
     // The failed attempt has not changed the log.

@@ -42,7 +42,10 @@ fn a_full_disk_is_reported_once_and_retried() {
                 }
             }
             Event::Space => space_count += 1,
-            Event::Failed(error) => panic!("{error}"),
+            other @ (Event::Failed(_)
+            | Event::Damaged(_)
+            | Event::NeedsSnapshot(_)
+            | Event::Scrubbed) => panic!("{other:?}"),
         }
     }
     assert_eq!((full_count, space_count), (1, 1));
@@ -80,7 +83,10 @@ fn the_log_waits_while_the_process_has_too_many_files_open() {
                 Event::Persisted(60) => break,
                 Event::Persisted(_) | Event::Space => (),
                 Event::NoSpace(text) => advice = Some(text),
-                Event::Failed(error) => panic!("{failing:?}: {error}"),
+                other @ (Event::Failed(_)
+                | Event::Damaged(_)
+                | Event::NeedsSnapshot(_)
+                | Event::Scrubbed) => panic!("{failing:?}: {other:?}"),
             }
         }
         while 0 < refusals.load(Ordering::SeqCst) {

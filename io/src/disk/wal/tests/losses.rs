@@ -1,5 +1,6 @@
 //! Logs that have lost their ends without a trace in their segments.
 
+use tribune_base::id::LogId;
 use tribune_wal::SegmentId;
 
 use super::*;
@@ -38,19 +39,19 @@ fn each_loss_of_the_newest_segment_shows_and_forgets_no_vote() {
             _ => remove_from(0),
         };
         done.unwrap();
-        let lost_until = Found::read(&dir.0, OPTIONS).unwrap().lost_until;
-        assert_eq!(lost_until.map(|it| it.segment), Some(NEWEST), "{loss}");
+        let lost = Found::read(&dir.0, OPTIONS).unwrap().lost;
+        assert_eq!(lost.map(|it| it.end.segment), Some(NEWEST), "{loss}");
 
         // A start without a write changes nothing of that.
         drop(dir.open().unwrap());
         let mut log = dir.open().unwrap();
-        assert!(log.wal.is_incomplete(), "{loss}");
+        assert_eq!(log.wal.state(), LogState::Incomplete(LogId::new(Term(1), Index(11))), "{loss}");
         assert_eq!(log.recovered.hard_state, hard_state(2), "{loss}");
         log.write(vec![entry(log.recovered.tail.next().0)]);
         drop(log);
         let found = Found::read(&dir.0, OPTIONS).unwrap();
         assert_eq!(
-            (found.lost_until, found.recovered.tail.hard_state()),
+            (found.lost, found.recovered.tail.hard_state()),
             (None, hard_state(2)),
             "{loss}"
         );
@@ -63,10 +64,10 @@ fn a_lost_segment_can_be_put_back_after_the_log_was_read() {
     write_log(&dir);
     let (newest, moved) = (dir.0.join(NEWEST.to_string()), dir.0.join("moved"));
     fs::rename(&newest, &moved).unwrap();
-    assert!(Found::read(&dir.0, OPTIONS).unwrap().lost_until.is_some());
+    assert!(Found::read(&dir.0, OPTIONS).unwrap().lost.is_some());
     fs::rename(&moved, &newest).unwrap();
     let log = dir.open().unwrap();
-    assert!(!log.wal.is_incomplete());
+    assert!(!log.is_incomplete());
     assert_eq!(log.recovered.entries, plain_entries(1..=11));
 }
 
@@ -81,7 +82,7 @@ fn a_witness_or_a_spare_that_a_power_cut_has_lost_is_no_damage() {
         _ = fs::remove_file(dir.0.join(NEWEST.next().to_string()));
         content.map_or_else(|| fs::remove_file(&witness), |it| fs::write(&witness, it)).unwrap();
         let log = dir.open().unwrap();
-        assert!(!log.wal.is_incomplete());
+        assert!(!log.is_incomplete());
         assert_eq!(log.recovered.hard_state, hard_state(3));
         assert_eq!(log.recovered.entries, plain_entries(1..=12));
     }

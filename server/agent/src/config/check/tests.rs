@@ -201,10 +201,10 @@ fn an_invalid_size_of_segments_gives_a_warning_and_the_default() {
     for (block, mib, warns) in [
         ("{ wal { segment_size_mb = 4 } }", 4, false),
         ("= { wal = { segment_size_mb = 1024 } }", 1024, false),
-        (r#"{ backend = "wal" }"#, 64, false),
+        (r#"{ backend = "wal" }"#, 8, false),
         ("= 7", 64, false),
-        ("{ wal { segment_size_mb = 0 } }", 64, true),
-        (r#"{ wal { segment_size_mb = "big" } }"#, 64, true),
+        ("{ wal { segment_size_mb = 0 } }", 8, true),
+        (r#"{ wal { segment_size_mb = "big" } }"#, 8, true),
     ] {
         let config = build(&["data_dir = \"/a\"", &format!("raft_logstore {block}")]).unwrap();
         let has_warned = config.warnings.iter().any(|it| it.contains("segment_size_mb"));

@@ -114,6 +114,9 @@ impl Status<'_> {
                 .map_or_else(|| ", without a limit".to_owned(), |it| format!(" of {}", bytes(it)));
             add("Quota", bytes(size) + &max, DetailsLink::Usage);
         }
+        if let Some(text) = self.scrub_text() {
+            add("Scrub", text, DetailsLink::Diagnosis);
+        }
         if !self.is_complete() {
             add("Token", "may see only a part of all this".to_owned(), DetailsLink::Token);
         }
@@ -141,6 +144,13 @@ impl Status<'_> {
     pub(super) fn quota(&self) -> Option<Quota> {
         let max = Some(self.sources.context.state_max).filter(|it| (1..usize::MAX).contains(it));
         self.sources.is_operator().then(|| Quota { size: self.sources.rows.snapshot().size(), max })
+    }
+
+    fn scrub_text(&self) -> Option<String> {
+        let ages = &self.sources.diagnosis.scrub_ages;
+        let oldest = period(*ages.values().max().filter(|_| self.sources.is_operator())?);
+        let servers = self.quorum.servers.len().max(ages.len());
+        Some(format!("{} of {servers} disks read within {oldest}", ages.len()))
     }
 
     fn backup_text(&self) -> String {

@@ -91,6 +91,11 @@ impl LocalSync {
         self.services.compare_with_server(now);
     }
 
+    /// The leader may have removed this node from the catalog.
+    pub(crate) fn compare_after_removal(&mut self, now: Instant) {
+        self.services.compare_after_removal(now);
+    }
+
     /// Executes a client's call about this agent.
     pub(crate) fn call(
         &mut self,

@@ -365,6 +365,7 @@ catalogue! {
     G17 "a blocked client declares clients dead that it has never reached" Planted;
     G18 "a server that verifies a suspicion passes it on as its own" Planted;
     G19 "the failed probes of a blocked client count as hearsay" Planted;
+    G20 "a leave concerns the member that has its name, with any id" Planted;
 
     I01 "a leader that is cut off from gossip marks nodes as failed" Planted;
     I02 "a copy of an agent takes its id without a question to the original" Planted;

@@ -4,6 +4,7 @@
 //!   packet  := version pool cluster? message*    a sequence of CBOR values
 //!   cluster := [14, id]                          earlier releases skip it as a message
 //!   message := [kind, field*]                    as `Message` derives it
+//!            | [kind, field*, id]                a leave with the id of its member, which earlier releases skip
 //! ```
 //!
 //! A member skips messages of unknown kinds, and fields that it does not know. It passes a message on
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 use bytes::{Buf, Bytes};
 use minicbor::decode::{Decoder, Error};
 use tribune_base::cbor::{self, Malformed};
-use tribune_base::id::ClusterId;
+use tribune_base::id::{ClusterId, NodeId};
 
 use crate::lamport::COUNTER_MAX;
 use crate::message::{Message, Text};
@@ -63,6 +64,31 @@ pub(crate) fn put_cluster(out: &mut Vec<u8>, cluster: ClusterId) {
 
 /// The start of an array of two values, and the first of them.
 const CLUSTER: &[u8] = &[0x82, 14];
+
+/// Writes a message, and for a leave the id of its member.
+pub(crate) fn put_message(out: &mut Vec<u8>, message: &Message, leaver: Option<NodeId>) {
+    let start = out.len();
+    cbor::encode_to(out, message);
+    if let Some(id) = leaver {
+        // The first byte of a short array has its length.
+        out[start] += 1;
+        cbor::encode_to(out, &id);
+    }
+}
+
+impl Received {
+    /// The name and the id of the member that leaves. The leaves of earlier releases and of operators have no id.
+    pub(crate) fn leaver(&self) -> Option<(&str, NodeId)> {
+        let name = self.message.leaver()?;
+        let before_id = if matches!(self.message, Message::Leave { .. }) { 4 } else { 2 };
+        let mut decoder = Decoder::new(&self.bytes);
+        decoder.array().ok()?;
+        for _ in 0..before_id {
+            decoder.skip().ok()?;
+        }
+        Some((name, decoder.decode().ok()?))
+    }
+}
 
 /// Reads the header. Returns the version, the name of the pool and the rest.
 pub(crate) fn header(bytes: &[u8]) -> Result<(u64, &str, &[u8]), Malformed> {

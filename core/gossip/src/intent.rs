@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tribune_base::cbor;
 use tribune_base::time::Instant;
 
 use crate::broadcast::Subject;
@@ -27,7 +28,9 @@ impl Pool {
             return false;
         }
         let ltime = self.clock.tick();
-        self.on_leave_intent(ltime, name, prune, None);
+        // An operator names no id, so the message has none.
+        let message = cbor::encode(&Message::Leave { ltime, name: Text::from(name), prune });
+        self.on_leave_intent(ltime, name, prune, Some(message));
         self.check_invariants();
         true
     }

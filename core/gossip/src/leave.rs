@@ -1,12 +1,16 @@
 //! Leaving a pool without being reported as failed: the member first announces its intent, then declares
 //! itself dead, and then waits while the others spread these messages.
+//!
+//! Both messages have the id of the member, because a successor may have its name by now.
 
 use std::sync::Arc;
 
+use tribune_base::bug;
+use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::broadcast::Subject;
-use crate::member::State;
+use crate::member::{Record, State};
 use crate::message::{Message, SuspectMessage, Text};
 use crate::output::Output;
 use crate::pool::Pool;
@@ -114,6 +118,21 @@ impl Pool {
         }
         self.tell_servers(self.me, &message);
         self.broadcast(Some(Subject::member(&self.name.clone())), &message);
+    }
+
+    /// Whether to process a leave of the member with this name and id.
+    pub(crate) fn admit_leave(&mut self, name: &str, id: NodeId) -> bool {
+        if self.members.find(name).is_none() {
+            self.remember(name, |it| it.leaver = Some(id));
+        }
+        self.namesake(name, id).is_none()
+    }
+
+    /// The member that has this name, and another id. It is never this one, which refutes each leave of its name:
+    /// members that have missed its claim, and earlier releases, apply them.
+    pub(crate) fn namesake(&self, name: &str, id: NodeId) -> Option<&Record> {
+        let record = self.members.get(self.members.find(name).filter(|it| *it != self.me)?);
+        (record.member.id != id && !bug!(G20)).then_some(record)
     }
 
     /// The message that this member has left.

@@ -85,7 +85,7 @@ pub enum Message {
     /// A member does not respond.
     #[n(6)]
     Suspect(#[n(0)] SuspectMessage),
-    /// A member has failed. If the member itself is the sender, it has left.
+    /// A member has failed. If the member itself is the sender, it has left, and [its id](codec) may follow.
     #[n(7)]
     Dead(#[n(0)] SuspectMessage),
     /// A member intends to stay in the pool.
@@ -96,7 +96,7 @@ pub enum Message {
         #[cbor(n(1), decode_with = "codec::name")]
         name: Text,
     },
-    /// A member intends to leave, or an operator has removed it.
+    /// A member intends to leave, or an operator has removed it. [Its id](codec) may follow the fields.
     #[n(9)]
     Leave {
         #[n(0)]
@@ -156,6 +156,15 @@ impl Message {
             | Self::Nack { .. }
             | Self::Relay { .. } => 0,
         }
+    }
+
+    /// The name of the member that intends to leave, or has left.
+    pub(crate) fn leaver(&self) -> Option<&str> {
+        if let Self::Leave { name, .. } = self {
+            return Some(name);
+        }
+        let Self::Dead(it) = self else { return None };
+        (it.name == it.from).then_some(&it.name)
     }
 
     /// The order in which the messages of one packet are processed. A member that has announced its

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_base::bug;
-use tribune_base::cbor;
 use tribune_base::coordinate::{Coordinate, DIMENSIONS, Latency, Vivaldi};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -201,6 +200,9 @@ impl Pool {
     }
 
     fn on_message(&mut self, from: SocketAddr, received: Received) {
+        if received.leaver().is_some_and(|(name, id)| !self.admit_leave(name, id)) {
+            return;
+        }
         let Received { message, bytes } = received;
         match message {
             Message::Ping { seq, target } => self.on_ping(from, seq, &target),
@@ -390,9 +392,14 @@ impl Pool {
         codec::begin(&mut packet, &self.config.pool);
         self.identities.cluster.inspect(|it| codec::put_cluster(&mut packet, *it));
         for message in messages {
-            cbor::encode_to(&mut packet, message);
+            self.encode_to(&mut packet, message);
         }
         packet
+    }
+
+    fn encode_to(&self, out: &mut Vec<u8>, message: &Message) {
+        let leaver = message.leaver().and_then(|name| self.member(name));
+        codec::put_message(out, message, leaver.map(|it| it.id));
     }
 
     pub(crate) fn put_packet(&mut self, to: SocketAddr, bytes: Bytes) {
@@ -404,7 +411,9 @@ impl Pool {
 
     /// Spreads a message of this member.
     pub(crate) fn broadcast(&mut self, subject: Option<Subject>, message: &Message) {
-        self.enqueue(subject, cbor::encode(message));
+        let mut bytes = Vec::new();
+        self.encode_to(&mut bytes, message);
+        self.enqueue(subject, bytes.into());
     }
 
     /// Adds an encoded message to the gossip queue.
@@ -422,9 +431,11 @@ impl Pool {
         received: Option<Bytes>,
         message: impl FnOnce() -> Message,
     ) {
-        // Copied, because a slice would keep the whole packet in memory.
-        let received = received.map(|it| Bytes::copy_from_slice(&it));
-        self.enqueue(subject, received.unwrap_or_else(|| cbor::encode(&message())));
+        match received {
+            // Copied, because a slice would keep the whole packet in memory.
+            Some(bytes) => self.enqueue(subject, Bytes::copy_from_slice(&bytes)),
+            None => self.broadcast(subject, &message()),
+        }
     }
 
     /// Reports a change of a member to the caller.

@@ -222,6 +222,10 @@ impl Pool {
         if own {
             self.on_own_word(alive);
         }
+        // Of two gone namesakes, the newer state holds, or the digests would differ for good.
+        let is_of_another = |this: &Self| {
+            this.namesake(name, alive.id).is_some_and(|it| it.state.is_live() || state.is_live())
+        };
         let mut new = false;
         match (state, known) {
             (State::Alive, _) => {
@@ -238,20 +242,22 @@ impl Pool {
             (State::Dead, Some(known)) if !known.state.is_live() => {
                 self.merge_dead(name, StateVersion { incarnation, state: *state });
             }
+            (State::Left, Some(_)) if !is_of_another(self) => {
+                self.on_dead(name, incarnation, name, None);
+            }
             // The member may be alive. It becomes a suspect first, so that it can refute. An entry is hearsay.
-            (State::Suspect | State::Dead, Some(known)) => {
-                if known.incarnation < incarnation {
+            (State::Suspect | State::Dead | State::Left, Some(known)) => {
+                if known.incarnation < incarnation && *state != State::Left {
                     self.on_alive(alive, None);
                 }
                 self.on_suspect(name, incarnation, name, None);
             }
-            (State::Left, Some(_)) => self.on_dead(name, incarnation, name, None),
         }
         if self.members.find(name).is_some() && LTime(0) < *status_ltime {
-            if *leaving {
-                self.on_leave_intent(*status_ltime, name, false, None);
-            } else {
+            if !*leaving {
                 self.on_join_intent(*status_ltime, name, None);
+            } else if !is_of_another(self) {
+                self.on_leave_intent(*status_ltime, name, false, None);
             }
         }
         new

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tribune_base::bug;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::hash::fnv1a;
+use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
 
 use crate::broadcast::Subject;
@@ -28,6 +29,8 @@ pub(crate) struct EarlyUpdate {
     pub(crate) version: Option<StateVersion>,
     /// Whether the member intends to stay or to leave.
     pub(crate) intent: Option<(LTime, Intent)>,
+    /// The id in the last leave that had one. The update concerns no other member.
+    pub(crate) leaver: Option<NodeId>,
 }
 
 /// What a member intends to do.
@@ -102,6 +105,7 @@ impl Pool {
     /// Adds a new member, and applies earlier messages about it.
     fn add(&mut self, identity: Identity, incarnation: u64) {
         let update = self.early_updates.remove(&identity.name);
+        let update = update.filter(|it| it.leaver.is_none_or(|id| id == identity.id));
         let mut member = Member::new(identity, incarnation);
         let (ltime, intent) = update.and_then(|it| it.intent).unwrap_or((LTime(0), Intent::Stay));
         member.status_ltime = ltime;
@@ -132,6 +136,8 @@ impl Pool {
             it.state = State::Alive;
             if returned {
                 it.since = now;
+            }
+            if returned || before.id != id {
                 it.leaving = false;
                 it.pruned = false;
             }
@@ -454,7 +460,8 @@ impl Pool {
                 let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { return };
                 self.early_updates.remove(&oldest);
             }
-            let update = EarlyUpdate { received_at: now, version: None, intent: None };
+            let update =
+                EarlyUpdate { received_at: now, version: None, intent: None, leaver: None };
             self.early_updates.insert(name.into(), update);
         }
         let update = self.early_updates.get_mut(name).expect("it was inserted above");
@@ -494,7 +501,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
     use std::sync::Arc;
-    use tribune_base::id::{NodeId, Uuid};
+    use tribune_base::id::Uuid;
 
     #[test]
     fn only_servers_may_join_the_wan_pool() {

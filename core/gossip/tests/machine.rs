@@ -269,6 +269,88 @@ fn a_member_that_has_left_repeats_its_leave_message_when_it_is_suspected() {
     assert_eq!(pool.local().status, Status::Left);
 }
 
+/// The packets in which a member `c` with this id announces that it leaves, and then that it has left.
+fn leave_of(id: u128) -> Vec<Bytes> {
+    let me = Identity { id: NodeId(Uuid(id)), ..identity("c") };
+    let members: MemberTable = [identity("a"), me.clone()].into_iter().collect();
+    let mut pool = Pool::with_members(Config::lan("dc1"), me, 1, Instant::START, members);
+    pool.leave(Instant::START);
+    let mut packets = Vec::new();
+    while pool.local().status != Status::Left {
+        step(&mut pool);
+        while let Some(output) = pool.poll_output() {
+            if let Output::Packet { bytes, .. } = output {
+                packets.push(bytes);
+            }
+        }
+    }
+    packets
+}
+
+fn receive(pool: &mut Pool, packets: &[Bytes]) -> Option<Status> {
+    for packet in packets {
+        pool.handle_packet(Instant::START, identity("b").addr, packet.clone());
+    }
+    pool.member("c").map(|it| it.status)
+}
+
+/// News of a member `c` with this id, at the address of `c`.
+fn alive_c(incarnation: u64, id: u128) -> Bytes {
+    let (id, addr, tags) = (NodeId(Uuid(id)), identity("c").addr, cbor::encode(&Tags::default()));
+    packet(&[Message::Alive(Alive { incarnation, name: Text::from("c"), id, addr, tags })])
+}
+
+#[test]
+fn a_leave_concerns_only_the_id_that_sends_it() {
+    for (id, live, failed) in [(3, Status::Left, Status::Left), (9, Status::Alive, Status::Failed)]
+    {
+        let leave = leave_of(id);
+        assert_eq!(receive(&mut pool(), &leave), Some(live));
+
+        let mut pool = pool();
+        receive(&mut pool, &[dead(1, "c", "b")]);
+        assert_eq!(receive(&mut pool, &leave), Some(failed));
+
+        // The leave arrives before the first news of the member.
+        let mut pool = Pool::new(Config::lan("dc1"), identity("a"), 1, Instant::START);
+        receive(&mut pool, &leave);
+        assert_eq!(receive(&mut pool, &[alive_c(1, 3)]), Some(live));
+    }
+}
+
+#[test]
+fn a_leave_without_an_id_concerns_the_holder_of_the_name() {
+    let intent = packet(&[Message::Leave { ltime: LTime(1), name: "c".into(), prune: false }]);
+    assert_eq!(receive(&mut pool(), &[intent]), Some(Status::Leaving));
+    assert_eq!(receive(&mut pool(), &[dead(1, "c", "c")]), Some(Status::Left));
+}
+
+#[test]
+fn a_successor_does_not_inherit_the_intent_to_leave() {
+    let mut pool = pool();
+    assert_eq!(receive(&mut pool, &leave_of(3)[..1]), Some(Status::Leaving));
+    assert_eq!(receive(&mut pool, &[alive_c(2, 9)]), Some(Status::Alive));
+}
+
+/// `b` has missed the successor of `c`, and has seen its predecessor leave.
+#[test]
+fn a_comparison_lets_a_successor_refute_the_leave_of_its_predecessor() {
+    for (id, status) in [(3, Status::Left), (9, Status::Alive)] {
+        let mut b = Pool::new(Config::lan("dc1"), identity("b"), 1, Instant::START);
+        receive(&mut b, &[alive_c(1, id)]);
+        assert_eq!(receive(&mut b, &leave_of(id)), Some(Status::Left));
+        let mut a = pool();
+        a.join(Instant::START, [identity("b").addr]);
+        for output in drain(&mut a).0 {
+            if let Output::Exchange { id, request, .. } = output {
+                let response = b.handle_exchange(Instant::START, identity("a").addr, request);
+                a.exchanged(Instant::START, id, response);
+            }
+        }
+        assert_eq!((a.member("c").unwrap().status, a.is_suspect("c")), (status, id == 9));
+    }
+}
+
 /// A member intends to stay, and another one removes it at the same Lamport time.
 #[test]
 fn the_intent_to_stay_holds_against_a_removal_of_the_same_time() {

@@ -146,6 +146,12 @@ impl LocalServices {
         self.finish(now);
     }
 
+    /// Compares all rows with the catalog soon, because the leader may have removed this node.
+    pub fn compare_after_removal(&mut self, now: Instant) {
+        self.sync.removal_seen(now);
+        self.finish(now);
+    }
+
     /// Performs the actions that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         while let Some((at, id)) = self.timers.first().cloned() {

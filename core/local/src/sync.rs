@@ -43,6 +43,8 @@ pub(crate) struct Sync {
     issued: SyncId,
     /// When the next full comparison is due.
     full_due: Instant,
+    /// When the comparison after a removal of this node is due. An earlier one does not replace it.
+    removal_due: Instant,
     /// Whether the last exchange has failed. The next one is a full comparison at `full_due`.
     backing_off: bool,
     /// Whether a leader was reported while the exchange was in progress.
@@ -79,6 +81,7 @@ impl Sync {
             exchange: Exchange::Idle,
             issued: SyncId::default(),
             full_due: now,
+            removal_due: Instant::NEVER,
             backing_off: false,
             leader_seen: false,
             owns_name: true,
@@ -123,15 +126,24 @@ impl Sync {
         self.full_due = self.full_due.min(now + self.rng.up_to(stagger));
     }
 
+    /// Adds a comparison, because the leader may have removed this node. It waits until the servers have applied that.
+    pub(crate) fn removal_seen(&mut self, now: Instant) {
+        let pause = self.rng.jitter(LEADER_SETTLE * scale(self.member_count));
+        self.removal_due = self.removal_due.min(now + pause);
+    }
+
     /// When the next full comparison is due. `None` during an exchange.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        matches!(self.exchange, Exchange::Idle).then_some(self.full_due)
+        matches!(self.exchange, Exchange::Idle).then_some(self.full_due.min(self.removal_due))
     }
 
     /// Returns the exchange to start now, if any. The caller must start it.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Step> {
         if !matches!(self.exchange, Exchange::Idle) {
             return None;
+        }
+        if self.removal_due <= now {
+            (self.full_due, self.removal_due) = (now, Instant::NEVER);
         }
         let read = self.full_due <= now;
         let sendable =

@@ -50,6 +50,12 @@ impl Agent {
                 let (target, origin) = (Target::Address(to), Origin::Exchange(pool, id));
                 cx.call(call, target, origin, cx.now() + timeout);
             }
+            // The leader may have removed this node. A suspicion may be all that this agent hears of that.
+            PoolEvent::Refuted => {
+                if pool == PoolKind::Lan {
+                    local.compare_after_removal(cx.now());
+                }
+            }
             PoolEvent::Left => {
                 if let Some(leave) = leave {
                     leave.on_left(pool);

@@ -44,6 +44,8 @@ pub(crate) struct Gossip {
     addr: SocketAddr,
     /// When a message of another member has last arrived.
     heard_at: Instant,
+    /// The count of refutations at the last [`PoolEvent::Refuted`].
+    refuted: u64,
     joins: Vec<Join>,
     queries: KeyringQueries,
     encryption: Encryption,
@@ -71,6 +73,8 @@ pub(crate) enum PoolEvent {
     RemoteKeyring(Query, KeyringOperation),
     /// A message for a member that is too long for a packet.
     Exchange { id: ExchangeId, to: SocketAddr, call: Call, timeout: Duration },
+    /// Other members have suspected this agent, or have listed it as failed or left.
+    Refuted,
     /// This agent has left the pool, and the other members know it.
     Left,
 }
@@ -130,6 +134,7 @@ impl Gossip {
             pool: Pool::new(settings, own, seed, now),
             addr,
             heard_at: now,
+            refuted: 0,
             joins: Vec::new(),
             queries: KeyringQueries::default(),
             encryption,
@@ -409,6 +414,10 @@ impl Gossip {
 
     /// Executes the outputs of the pool, up to the next event for other components.
     pub(super) fn poll(&mut self, cx: &mut Cx) -> Option<PoolEvent> {
+        if self.refuted < self.pool.counters().refuted {
+            self.refuted = self.pool.counters().refuted;
+            return Some(PoolEvent::Refuted);
+        }
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);

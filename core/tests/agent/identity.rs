@@ -1,8 +1,11 @@
-//! Copies, namesakes and successors of servers.
+//! Copies, namesakes and successors of agents.
 
+use tribune_api::agent::AgentCall;
+use tribune_api::http::Method;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
+use tribune_gossip::message::{Message as Gossip, SuspectMessage};
 use tribune_raft::{Change, Message};
 
 use crate::late_news::{in_both_modes, roles};
@@ -202,4 +205,78 @@ fn servers_that_exchange_their_addresses_keep_their_votes() {
 fn the_planted_bug_that_removes_a_server_which_has_moved_is_detected() {
     use tribune_base::bug::{Bug, with};
     assert!(!with(Bug::M11, keep_their_votes_in_an_exchange_of_addresses));
+}
+
+/// Starts a client agent on a new host, with the node name `c` and the service `web`. Returns the host.
+fn start_c(world: &mut World, number: u128) -> String {
+    let host = world.add_client(number);
+    world.stop(&host);
+    world.rename(&host, "c");
+    world.start(&host);
+    world.join(&host, "n1");
+    world.run(secs(10));
+    world.register(&host, "web");
+    world.run(secs(5));
+    host
+}
+
+fn has_service(world: &World) -> bool {
+    let snapshot = world.agent("n1").view().snapshot;
+    snapshot.all().node_services("c").1.is_some_and(|it| !it.services.is_empty())
+}
+
+#[test]
+fn the_leave_of_a_client_agent_takes_nothing_from_its_successor() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let old = start_c(&mut world, 1);
+        world.pause(&old);
+        world.run(secs(30));
+        let new = start_c(&mut world, 2);
+        // Both refute this, and so get the same incarnation.
+        let suspicion = SuspectMessage { incarnation: 9, name: "c".into(), from: "n1".into() };
+        world.forge(PoolKind::Lan, &Gossip::Suspect(suspicion));
+        world.run(secs(5));
+        assert_eq!(world.put(&new, "/v1/session/create", "").0, 200);
+        let index = |it: &World| it.agent("n1").view().snapshot.all().node_services("c").0;
+        let before = index(&world);
+
+        world.call_agent(&old, AgentCall::Leave);
+        world.resume(&old);
+        world.run(secs(20));
+        assert!(world.has_stopped(&old));
+        let sessions = world.exchange(&new, Method::Get, "/v1/session/node/c", "");
+        assert_ne!(&sessions.body[..], b"[]", "the session has ended");
+        assert_eq!((has_service(&world), index(&world)), (true, before));
+
+        world.call_agent(&new, AgentCall::Leave);
+        world.run(secs(20));
+        assert_eq!(world.health("n1", "c"), None);
+    });
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[should_panic(expected = "the session has ended")]
+fn the_planted_bug_that_applies_a_leave_to_a_namesake_is_detected() {
+    let test = the_leave_of_a_client_agent_takes_nothing_from_its_successor;
+    tribune_base::bug::with(tribune_base::bug::Bug::G20, test);
+}
+
+#[test]
+fn an_agent_registers_its_services_again_after_a_leave_without_an_id() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let host = start_c(&mut world, 1);
+        // The leader removes the node before the agent can refute.
+        world.pause(&host);
+        let left = SuspectMessage { incarnation: 9, name: "c".into(), from: "c".into() };
+        world.forge(PoolKind::Lan, &Gossip::Dead(left));
+        world.run(Duration::from_millis(200));
+        assert!(!has_service(&world));
+        world.resume(&host);
+        world.run(secs(3));
+        assert!(has_service(&world));
+        assert_eq!(world.health("n1", "c").as_deref(), Some("passing"));
+    });
 }

@@ -128,6 +128,22 @@ fn messages_and_fields_of_a_later_release_are_skipped() {
 }
 
 #[test]
+fn the_id_of_a_leave_is_a_further_field() {
+    let name = || Text::from("x");
+    let left = Message::Dead(SuspectMessage { incarnation: 1, name: name(), from: name() });
+    for message in [Message::Leave { ltime: LTime(1), name: name(), prune: false }, left] {
+        for id in [None, Some(NodeId(Uuid(7)))] {
+            let mut bytes = Vec::new();
+            put_message(&mut bytes, &message, id);
+            put_message(&mut bytes, &Message::Nack { seq: 1 }, None);
+            let all: Result<Vec<_>, _> = open(packet_of(&bytes), None).unwrap().collect();
+            let [leave, _] = &all.unwrap()[..] else { panic!("{bytes:?}") };
+            assert_eq!((&leave.message, leave.leaver()), (&message, id.map(|it| ("x", it))));
+        }
+    }
+}
+
+#[test]
 fn a_packet_of_a_newer_version_is_refused() {
     let packet = [cbor::encode(&(VERSION + 1)), cbor::encode(&"dc1")].concat();
     let error = open(packet.into(), Some("dc1")).err();

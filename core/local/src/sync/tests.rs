@@ -104,3 +104,16 @@ fn services_are_not_sent_while_another_node_has_the_name() {
     sync.mark(Key::Node, ChangeSeq(1));
     assert!(matches!(sync.next(at(0)), Some(Step::Write(_))), "the node itself is not sent");
 }
+
+#[test]
+fn a_removal_adds_one_comparison_which_an_earlier_one_does_not_replace() {
+    let mut sync = Sync::new(1, at(0));
+    let Some(Step::Read(id)) = sync.next(at(0)) else { panic!("nothing is read") };
+    sync.removal_seen(at(0));
+    sync.read(at(0), id, &config(), true);
+    let due = sync.deadline().unwrap();
+    assert!(at(1) <= due && due < at(2), "{due:?}");
+    let Some(Step::Read(id)) = sync.next(due) else { panic!("nothing is read") };
+    sync.read(due, id, &config(), true);
+    assert!(at(60) < sync.deadline().unwrap());
+}

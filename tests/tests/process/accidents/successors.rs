@@ -1,10 +1,12 @@
 //! Nodes that have moved or were replaced, and whose old machines return.
 
+use std::time::{Duration, Instant};
+
 use tribune_tests::agent::{Agent, Place, eventually};
 use tribune_tests::datacenter::Datacenter;
 
 use super::{
-    ALIVE, expect_keys, finding, has_service, prepare_successor, start, status, write_keys,
+    ALIVE, FAILED, expect_keys, finding, has_service, prepare_successor, start, status, write_keys,
 };
 
 fn elsewhere() -> Place {
@@ -97,7 +99,7 @@ fn a_frozen_client_agent_stops_when_it_wakes() {
     let has_moved =
         |it: &Agent| it.get("/v1/catalog/node/c1").json()["Node"]["Address"] == "127.0.0.9";
     eventually("the catalog has the successor", || has_moved(&all.servers[0]));
-    std::thread::sleep(std::time::Duration::from_secs(4));
+    std::thread::sleep(Duration::from_secs(4));
 
     all.client.signal("CONT");
     eventually("one of the two stops", || {
@@ -159,4 +161,55 @@ fn a_replaced_server_does_not_take_its_name_back_while_its_successor_restarts() 
         member[0]["Port"] == all.servers[new].lan.port() && status(&all.client, &name) == ALIVE
     });
     assert_eq!(all.servers[all.leader()].get("/v1/status/peers").json(), peers);
+}
+
+/// Starts a client agent `c1` with an empty data directory, and registers a service there.
+fn start_client(server: &Agent, place: Place) -> Agent {
+    let (bind, http) = (format!("-bind={}", place.ip), format!("-client={}", place.ip));
+    let join = format!("-retry-join={}", server.lan);
+    let mut client = Agent::prepare_at(place, "c1", &[&bind, &http, &join, "-retry-interval=1s"]);
+    client.spawn();
+    client.wait_until_ready();
+    client.run(&["services", "register", "-name=web"]);
+    eventually("the catalog has the service", || has_service(server));
+    client
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_leave_of_a_frozen_client_agent_takes_nothing_from_its_successor() {
+    let server = Agent::durable();
+    let mut old = start_client(&server, Place::here());
+    old.signal("STOP");
+    eventually("the old agent has failed", || status(&server, "c1") == FAILED);
+    let mut new = start_client(&server, elsewhere());
+    assert_eq!(new.put("/v1/session/create", "").status, 200);
+    let sessions = server.get("/v1/session/list").json();
+
+    old.signal("TERM");
+    old.signal("CONT");
+    assert_eq!(old.wait(), Some(0));
+    assert_eq!(server.get("/v1/session/list").json(), sessions);
+    assert!(has_service(&server) && !server.log().contains("member left"), "{}", server.log());
+
+    new.signal("TERM");
+    assert_eq!(new.wait(), Some(0));
+    eventually("the node is gone", || server.get("/v1/catalog/node/c1").json().is_null());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_client_agent_that_was_forced_to_leave_registers_its_services_when_it_wakes() {
+    let server = Agent::durable();
+    let client = start_client(&server, Place::here());
+    for command in [&["force-leave", "c1"][..], &["force-leave", "-prune", "c1"]] {
+        client.signal("STOP");
+        eventually("the agent has failed", || status(&server, "c1") == FAILED);
+        server.run(command);
+        eventually("the node is gone", || server.get("/v1/catalog/node/c1").json().is_null());
+        client.signal("CONT");
+        let woken = Instant::now();
+        eventually("the catalog has the service again", || has_service(&server));
+        assert!(woken.elapsed() < Duration::from_secs(15), "{:?}", woken.elapsed());
+    }
 }

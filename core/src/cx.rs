@@ -31,6 +31,7 @@ use crate::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, R
 use crate::security::Security;
 use crate::tolerated::Tolerated;
 use crate::tracking::{Next, OwnWrites};
+use crate::view::moved_start;
 
 /// The context of a step of the agent.
 #[derive(Debug)]
@@ -146,15 +147,12 @@ impl Cx {
 
     /// Begins a step if the wall clock, which shows `wall` at `now`, was set. Returns whether it was.
     pub(crate) fn follow_clock(&mut self, now: Instant, wall: WallTime) -> bool {
-        let uptime = u64::try_from(now.since_start().as_millis()).unwrap_or(u64::MAX);
-        let started = wall.0.saturating_sub(uptime);
-        let is_set = CLOCK_JITTER_MS < started.abs_diff(self.config.started.0) && !bug!(A16);
-        if is_set {
-            self.advance(now);
-            self.config.started = WallTime(started);
-            self.security_version += 1;
-        }
-        is_set
+        let moved = moved_start(self.config.started, now, wall).filter(|_| !bug!(A16));
+        let Some(started) = moved else { return false };
+        self.advance(now);
+        self.config.started = started;
+        self.security_version += 1;
+        true
     }
 
     /// Begins a step.
@@ -498,9 +496,6 @@ impl Cx {
         self.outputs.extend(self.calls.take_outputs());
     }
 }
-
-/// The two clocks are not read at the same moment. Up to this difference, the wall clock was not set.
-const CLOCK_JITTER_MS: u64 = 20;
 
 /// How long a request and its response may travel to another datacenter and back.
 pub(crate) const TRAVEL_MAX: Duration = Duration::from_secs(2);

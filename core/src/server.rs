@@ -355,8 +355,9 @@ impl Server {
         self.token_watches.recheck();
     }
 
-    /// The wall clock was set, so tokens expire at other moments.
+    /// The wall clock was set, so tokens expire at other moments. A suspend looks the same, and ends the lease.
     pub(crate) fn on_clock_set(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        self.consensus.update(cx, |raft, _| raft.end_lease());
         self.lead(cx, membership, |it, leader| it.acl_mut().advance(leader));
     }
 

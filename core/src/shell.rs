@@ -98,7 +98,7 @@ pub enum Job {
 #[derive(Debug)]
 pub enum ShellInput {
     /// The wall clock shows this time. The shell reports it before the other inputs of a step. Tokens, certificates and
-    /// time stamps follow this clock; leases, sessions and timeouts do not.
+    /// time stamps follow this clock; sessions and timeouts do not. A jump ends the lease of a leader.
     WallClock(WallTime),
     /// A connection of this agent has had its handshake. The shell reports it before the responses of that connection.
     Handshake {

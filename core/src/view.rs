@@ -181,6 +181,20 @@ impl View {
         self.freshness.satisfies(now, consistency, max_stale)
     }
 
+    /// Whether the view has a lease that ends. It holds only until the clock [jumps](Self::after_jump).
+    #[inline]
+    pub fn relies_on_clock(&self) -> bool {
+        self.freshness.lease_until.is_some_and(|it| it != Instant::NEVER)
+    }
+
+    /// The view without its lease, if the wall clock has jumped since the agent's last step. The agent's own clock
+    /// stands still in a suspend, so that jump is the only sign of one.
+    pub fn after_jump(&self, now: Instant, wall: WallTime) -> Option<Self> {
+        moved_start(self.started, now, wall)?;
+        let freshness = Freshness { leads: self.freshness.leads, ..Freshness::default() };
+        Some(Self { freshness, ..self.clone() })
+    }
+
     /// The wall-clock time at `now`.
     #[inline]
     pub fn wall(&self, now: Instant) -> WallTime {
@@ -192,6 +206,16 @@ impl View {
         self.freshness.meta(now, index, consistency, self.leader_addr.is_some())
     }
 }
+
+/// The start of the agent by a wall clock that shows `wall` at `now`, if that is no longer `started`.
+pub(crate) fn moved_start(started: WallTime, now: Instant, wall: WallTime) -> Option<WallTime> {
+    let uptime = u64::try_from(now.since_start().as_millis()).unwrap_or(u64::MAX);
+    let moved = wall.0.saturating_sub(uptime);
+    (CLOCK_JITTER_MS < moved.abs_diff(started.0)).then_some(WallTime(moved))
+}
+
+/// The two clocks are not read at the same moment. Up to this difference, the wall clock was not set.
+const CLOCK_JITTER_MS: u64 = 20;
 
 #[test]
 fn the_state_of_a_leader_ages_after_its_lease() {

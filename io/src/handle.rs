@@ -113,6 +113,19 @@ impl AgentHandle {
         self.shared.view.load()
     }
 
+    /// Returns the newest view and the time, for a decision that relies on the leader's lease. After a suspend, a request
+    /// can get here before the agent's thread has ended that lease.
+    pub fn leased_view(&self) -> (Guard<Arc<View>>, Instant) {
+        let view = self.view();
+        if view.relies_on_clock()
+            && let Some((now, wall)) = self.shared.clock.both()
+        {
+            let ended = view.after_jump(now, wall);
+            return (ended.map_or(view, |it| Guard::from_inner(Arc::new(it))), now);
+        }
+        (view, self.now())
+    }
+
     /// Replaces the view.
     pub(crate) fn publish(&self, view: impl Into<Arc<View>>) {
         let view = view.into();
@@ -275,5 +288,34 @@ impl Drop for Submitted<'_> {
         if let Some(shared) = self.shared {
             let _ = shared.messages.send(ToAgent::Report(Input::Cancel(self.id)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::plan::{Consistency, Context};
+
+    use super::*;
+
+    #[test]
+    fn a_published_lease_ends_when_the_wall_clock_jumps() {
+        let (clock, hour) = (Clock::start(), Duration::from_hours(1));
+        let view = View::new(Arc::new(Context::new("dc1", "n1")));
+        let (agent, _queue) = AgentHandle::new(clock, Ids::seeded(1), view, Arc::default());
+        let holds = |lease_until, jump_ms: i64| {
+            let (now, wall) = clock.both().expect("the clock is that of the system");
+            let mut view = View::clone(&agent.view());
+            view.freshness.lease_until = Some(lease_until);
+            view.started.0 =
+                (wall.0 - now.since_start().as_millis() as u64).strict_sub_signed(jump_ms);
+            agent.publish(view);
+            let (view, now) = agent.leased_view();
+            view.satisfies(now, Consistency::Default, None)
+        };
+        let end = clock.now() + hour;
+        // A pause between the readings of the two clocks looks like a jump.
+        assert!((0..3).any(|_| holds(end, 0)));
+        assert!(!holds(end, 60_000) && !holds(end, -60_000));
+        assert!(holds(Instant::NEVER, 60_000), "a lone voter needs no clock");
     }
 }

@@ -26,6 +26,14 @@ impl Node {
         (leader.lease_floor < round.serial).then(|| round.sent + self.lease())
     }
 
+    /// Ends the lease, because the clock may have stood still, as in a suspend of the machine. The next lease begins
+    /// when a quorum answers a later round of heartbeats.
+    pub fn end_lease(&mut self) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.lease_floor = leader.round.serial;
+        }
+    }
+
     fn lease(&self) -> Duration {
         self.config.lease * if bug!(R39) { CLOCK_RATIO_MAX } else { 1 }
     }

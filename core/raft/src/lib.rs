@@ -51,6 +51,9 @@
 //! 6. Only the leader can release its followers, by a transfer of leadership. It gives up its lease first.
 //!    If it abandons the transfer, it counts only heartbeats that have told the followers so.
 //!
+//! A monotonic clock may stand still while its machine is suspended. The caller then has to call
+//! [`Node::end_lease`] before it passes on a request that has arrived since.
+//!
 //! Probes have no part in this argument. They decide whether a follower keeps waiting for the election
 //! timeout *after* its promise. A wrong result, such as a reset from a firewall, costs at most an election.
 //! Commits and [`Node::read_index`] do not depend on clocks at all.

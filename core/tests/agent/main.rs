@@ -19,6 +19,7 @@ mod query;
 mod replication;
 mod server;
 mod session;
+mod suspend;
 mod upgrade;
 mod views;
 mod wait;

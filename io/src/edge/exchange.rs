@@ -107,9 +107,10 @@ pub(super) fn with_snapshot<T>(
     agent: &AgentHandle,
     input: impl FnOnce(&AgentSnapshot<'_>) -> T,
 ) -> T {
+    let (view, now) = agent.leased_view();
     input(&AgentSnapshot {
-        view: &agent.view(),
-        now: agent.now(),
+        view: &view,
+        now,
         answers: agent.answers(),
         budget_max: agent.budget().max(),
         has_stored_answers: !agent.shared().edge.http_fallback.is_empty(),

@@ -272,8 +272,8 @@ async fn answer_report(
     token: Option<Digest>,
 ) -> Result<Answer, Error> {
     let mut report = observation::report(agent).await?;
-    let (view, now, answers) = (&agent.view(), agent.now(), agent.answers());
-    if !(Arrival { from: None, view, now, answers }).shows_problems(peer, token) {
+    let ((view, now), answers) = (agent.leased_view(), agent.answers());
+    if !(Arrival { from: None, view: &view, now, answers }).shows_problems(peer, token) {
         report = report.without_problems();
     }
     Ok(Response { body: cbor::encode(&report), ..Response::empty(200) }.into())

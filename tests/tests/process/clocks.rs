@@ -1,5 +1,7 @@
 //! Secure clusters whose wall clocks are set while they run. libfaketime moves the clock of single processes.
 
+mod suspend;
+
 use std::fs;
 use std::path::PathBuf;
 

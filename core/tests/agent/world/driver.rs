@@ -110,7 +110,7 @@ impl World {
         };
         let from: IpAddr = host.ip().parse().unwrap();
         let shell = host.shell.as_mut().expect("the agent is running");
-        shell.wake(time, WallTime(0) + now.since_start());
+        shell.wake(time, WallTime(0) + now.since_start() + host.ahead);
         act(shell);
         while let Some(effect) = shell.poll(&mut host.disk) {
             match effect {

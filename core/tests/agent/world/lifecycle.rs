@@ -1,6 +1,7 @@
 //! Starting, stopping and pausing agents, and changing their disks and identities.
 
 use tribune_base::id::Uuid;
+use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::security::Security;
 use tribune_core::shell::Start;
@@ -80,6 +81,11 @@ impl World {
         for arrival in backlog {
             self.step(name, arrival);
         }
+    }
+
+    /// Lets the wall clock of a host jump ahead, as it does in a suspend.
+    pub fn advance_wall_clock(&mut self, name: &str, by: Duration) {
+        self.hosts.get_mut(name).unwrap().ahead += by;
     }
 
     /// Makes a running server doubt the end of its log, as a late heartbeat for its predecessor does.

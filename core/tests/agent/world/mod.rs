@@ -78,6 +78,8 @@ struct Host {
     place: u128,
     /// Whether all traffic from and to the host is lost.
     is_cut_off: bool,
+    /// How far its wall clock is ahead.
+    ahead: Duration,
     /// The agent's node name, if it differs from the host's name.
     alias: Option<String>,
     /// `None` while the host is down.
@@ -249,6 +251,7 @@ impl Host {
             address_changes: 0,
             place: number,
             is_cut_off: false,
+            ahead: Duration::ZERO,
             alias: None,
             shell: None,
             is_client: false,

@@ -93,7 +93,7 @@ impl Catalog {
 
 impl Source for Catalog {
     fn view(&self, allow_stale: bool) -> Option<DnsView> {
-        let (view, now) = (self.agent.view(), self.agent.now());
+        let (view, now) = self.agent.leased_view();
         let max_stale = || self.settings.0.load().max_stale;
         let caller = self.attempt.caller(&view, now, allow_stale, max_stale)?;
         Some(DnsView { view: Arc::clone(&view), caller, now_unix: view.wall(now).0 / 1_000 })

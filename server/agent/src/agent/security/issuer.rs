@@ -37,7 +37,7 @@ impl Credentials {
         let (authorities, subject, call, approval) = loop {
             let (authorities, version) = self.stored_keys();
             let step = Issuer {
-                view: &agent.view(),
+                view: &agent.leased_view().0,
                 domain: &self.config.dns.domain,
                 is_secure: self.config.tls.issuance == Issuance::Secure,
                 stored: &authorities.ids,

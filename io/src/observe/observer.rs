@@ -76,6 +76,11 @@ impl Observer {
         self.lock().journal.on_backup(error);
     }
 
+    /// This client agent has tried to save its certificate, with this error if it failed.
+    pub fn on_certificate_saved(&self, error: Option<String>) {
+        self.lock().journal.on_certificate_saved(error);
+    }
+
     pub(crate) fn on_event(&self, now: Instant, event: &Event) {
         #[allow(clippy::wildcard_enum_match_arm)] // Most events are only for the log.
         let incident = match event {

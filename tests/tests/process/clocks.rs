@@ -87,10 +87,14 @@ impl Secure {
         serde_json::from_slice::<Value>(&created.body).unwrap()[name].as_str().unwrap().to_owned()
     }
 
+    /// The finding of this kind in the diagnosis at an agent, as JSON.
+    fn finding(&self, agent: &Agent, kind: &str) -> Option<String> {
+        let diagnosis = self.call(agent, "GET", "/v1/operator/diagnose", "").json();
+        diagnosis["Findings"].as_array()?.iter().find(|it| it["Kind"] == kind).map(Value::to_string)
+    }
+
     fn has_skew(&self) -> bool {
-        self.call(&self.servers[0], "GET", "/v1/operator/diagnose", "")
-            .text()
-            .contains("clock_skew")
+        self.finding(&self.servers[0], "clock_skew").is_some()
     }
 }
 
@@ -178,6 +182,7 @@ fn a_client_agent_with_a_full_disk_uses_its_new_certificates_and_saves_them_late
     let file = client.data().join("tls/identity.json");
     let first = fs::read(&file).unwrap();
 
+    assert_eq!(cluster.finding(&client, "disk_full"), None);
     disk.fill();
     for offset in ["+40h", "+80h"] {
         let warnings = || client.log().matches("cannot save it yet").count();
@@ -185,6 +190,8 @@ fn a_client_agent_with_a_full_disk_uses_its_new_certificates_and_saves_them_late
         [&cluster.servers[0], &client].iter().for_each(|it| set_clock(it, offset));
         eventually("the agent renews", || before < warnings());
     }
+    let finding = cluster.finding(&client, "disk_full").expect("the diagnosis reports the disk");
+    assert!(finding.contains("c1 uses a new certificate") && finding.contains("No space left"));
     // The saved certificate has expired, and a new connection needs a valid one.
     cluster.servers[0].kill();
     cluster.servers[0].spawn();
@@ -194,6 +201,8 @@ fn a_client_agent_with_a_full_disk_uses_its_new_certificates_and_saves_them_late
     cluster.wait_for(&client);
 
     assert_eq!(fs::read(&file).unwrap(), first);
+    eventually("the finding is back", || cluster.finding(&client, "disk_full").is_some());
     disk.free();
     eventually("the agent saves its certificate", || fs::read(&file).unwrap() != first);
+    eventually("the finding ends", || cluster.finding(&client, "disk_full").is_none());
 }

@@ -19,6 +19,8 @@ pub struct Journal {
     pub(super) closed_ports: Vec<Finding>,
     /// Why the last scheduled backup has failed.
     pub(super) backup_error: Option<String>,
+    /// Why this client agent cannot save the certificate that it uses.
+    pub(super) certificate_error: Option<String>,
     /// The newest one of each kind.
     pub(super) backups: Vec<BackupRecord>,
     /// That of this server's schedule.
@@ -100,6 +102,11 @@ impl Journal {
     /// A scheduled backup has ended, with this error if it failed.
     pub fn on_backup(&mut self, error: Option<String>) {
         self.backup_error = error;
+    }
+
+    /// This client agent has tried to save its certificate, with this error if it failed.
+    pub fn on_certificate_saved(&mut self, error: Option<String>) {
+        self.certificate_error = error;
     }
 
     /// The incidents that are at most `age` old.

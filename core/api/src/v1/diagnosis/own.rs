@@ -21,7 +21,7 @@ impl Journal {
         let mut findings = self.closed_ports.clone();
         findings.extend(self.exclusion.map(|it| exclusion(node, it)));
         findings.extend_from_slice(&stats.findings);
-        findings.extend(disk_space(stats, process));
+        findings.extend(self.unsaved_certificate(node).or_else(|| disk_space(stats, process)));
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
             findings.extend(self.incomplete_log(node));
@@ -157,6 +157,16 @@ impl Journal {
             "Open the gossip port (ports.serf_lan) for UDP in both directions in the firewall.";
         self.loses_packets(&process.total)
             .then(|| Warning.finding("udp_blocked", node, problem, advice))
+    }
+
+    fn unsaved_certificate(&self, node: &str) -> Option<Finding> {
+        let problem = format!(
+            "{node} uses a new certificate, but cannot save it: {}. A rotation of the cluster key waits for that.",
+            self.certificate_error.as_ref()?
+        );
+        let advice = "Free space on the file system of data_dir, or make it writable. The agent then saves the \
+                      certificate by itself.";
+        Some(Warning.finding("disk_full", node, problem, advice))
     }
 
     fn backup(&self, node: &str) -> Option<Finding> {

@@ -113,7 +113,7 @@ impl Credentials {
         let mut renewal = Renewal::default();
         loop {
             sleep(renewal.pause()).await;
-            if !is_saved && self.save(&identity).is_ok() {
+            if !is_saved && self.save(&agent, &identity).is_ok() {
                 info!("saved the certificate of this agent");
                 (standing, is_saved) = (identity.standing(), true);
             }
@@ -131,7 +131,7 @@ impl Credentials {
                     continue;
                 }
             }
-            let saved = self.save(&identity);
+            let saved = self.save(&agent, &identity);
             is_saved = saved.is_ok();
             info!(version = identity.version, "renewed the certificate of this agent");
             if let Err(error) = saved {
@@ -143,8 +143,10 @@ impl Credentials {
         }
     }
 
-    fn save(&self, identity: &Identity) -> Result<(), Failed> {
-        block_in_place(|| self.store.write_identity(identity))
+    fn save(&self, agent: &AgentHandle, identity: &Identity) -> Result<(), Failed> {
+        let saved = block_in_place(|| self.store.write_identity(identity));
+        agent.observer().on_certificate_saved(saved.as_ref().err().map(Failed::to_string));
+        saved
     }
 
     /// Gets a certificate and uses it. `standing` is the saved one: if the agent confirmed keys that it has only in

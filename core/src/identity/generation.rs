@@ -67,8 +67,8 @@ impl Generation {
         let problem = format!(
             "Gossip lists {server} as alive, but {node} does not call it: a recovery has continued the cluster without it."
         );
-        let advice = "If it runs, stop it, and move its data directory aside. Only if the recovered servers are lost or \
-                      given up, use `tribune join` with its address.";
+        let advice = "If it runs, stop it, and move the content of its data directory aside. Only if the recovered \
+                      servers are lost or given up, use `tribune join` with its address.";
         Severity::Warning.finding("server_superseded", server, problem, advice)
     }
 }

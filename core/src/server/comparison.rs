@@ -321,8 +321,8 @@ impl Comparisons {
         }
         let advice = "Start the missing servers with their own disks, so that a majority decides. An empty one may only \
                       copy the leader. Otherwise compare `tribune kv export -stale` at each, and let one with the \
-                      right data lead. Then, one at a time, move the data directories of the others aside, and start \
-                      them with empty ones.";
+                      right data lead. Then, one at a time, stop the others, move the content of their data directories \
+                      aside, and start them again.";
         Some(Severity::Critical.finding("states_differ", "", problem, advice))
     }
 }

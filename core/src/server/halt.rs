@@ -197,22 +197,22 @@ impl Reason {
             Self::State => (
                 "server_diverged",
                 "most servers have another state after the same entries",
-                "Stop it, move its data directory aside, and start it with an empty one. If other servers have gone \
-                 back to older disks, keep that directory: it may have lost writes. Otherwise check its memory and \
-                 its disk.",
+                "Stop it, move the content of its data directory aside, and start it again. If other servers have \
+                 gone back to older disks, keep that content: it may have lost writes. Otherwise check its memory \
+                 and its disk.",
             ),
             Self::Superseded => (
                 "server_superseded",
                 "a recovery has continued the cluster without it",
-                "Stop it, and move its data directory aside: it may have writes that the recovery has lost. With an \
-                 empty one, it joins as a new server.",
+                "Stop it, and move the content of its data directory aside: it may have writes that the recovery \
+                 has lost. With an empty directory, it joins as a new server.",
             ),
             Self::Abandoned => (
                 "server_superseded",
                 "an operator has abandoned its side of a split cluster",
-                "If the other side has a leader, stop it, and move its data directory aside: it has the last copy of \
-                 the writes of its side. With an empty one, it joins as a new server. If both sides were abandoned, \
-                 recover the one to keep with raft/peers.json.",
+                "If the other side has a leader, stop it, and move the content of its data directory aside: it has \
+                 the last copy of the writes of its side. With an empty directory, it joins as a new server. If both \
+                 sides were abandoned, recover the one to keep with raft/peers.json.",
             ),
         };
         let mut problem = format!("{node} does not vote or answer, because {cause}.");

@@ -75,7 +75,7 @@ fn warn_of_ignored_key(config: &Config, store: &Store) {
     if given.zip(store.keys().ok()).is_some_and(|(given, stored)| given.0 != stored.0) {
         warn!(
             "cluster_key_file is ignored, because the data directory has another key. This server has not joined a \
-             cluster yet. To use the file, move the data directory aside"
+             cluster yet. To use the file, move the content of the data directory aside"
         );
     }
 }

@@ -64,6 +64,8 @@ pub enum Event {
         /// The address of the server.
         address: String,
     },
+    /// This leader removes old versions of keys, to make room for a restore or a deletion.
+    KvHistoryTrimmed,
     /// News about the format of the stored data.
     Format(FormatEvent),
     /// The pool has a server whose release is too old for the state, or whose cap is too low. The leader does not add it.

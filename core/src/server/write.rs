@@ -23,6 +23,7 @@ use super::intentions;
 use super::recent_writes::RecentWrites;
 use super::replica::Replica;
 use crate::cx::Cx;
+use crate::event::Event;
 use crate::local::LocalSync;
 use crate::output::Output;
 use crate::pending::{Pending, PendingWrite, Proposer, RequestId, ServerRequest};
@@ -127,7 +128,10 @@ impl Writes {
         if self.recent.supersede(consensus.raft(), cx.wall(), permit.entry_mut(), mark) {
             return cx.fail(id, Error::Superseded);
         }
-        if let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut()) {
+        // The admission may add commands that the client has no permission for, so a write that must wait goes without it.
+        if !consensus.is_transferring()
+            && let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut())
+        {
             return cx.fail(id, refusal.into());
         }
         match self.propose(cx, consensus, replica, (permit, mark), Proposer::Client(id)) {
@@ -196,13 +200,17 @@ impl Writes {
     /// Checks that the state has room for the next entry of this leader.
     pub(crate) fn admit(
         &mut self,
-        cx: &Cx,
+        cx: &mut Cx,
         consensus: &Consensus,
         replica: &Replica,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
-        let at = consensus.raft().last().index.next();
-        self.quota.admit(replica.view(), cx.config().context.state_max, entry, at)
+        let (at, len) = (consensus.raft().last().index.next(), entry.commands.len());
+        self.quota.admit(replica.view(), cx.config().context.state_max, entry, at)?;
+        if len < entry.commands.len() {
+            cx.event(Event::KvHistoryTrimmed);
+        }
+        Ok(())
     }
 
     /// Stores the proposer of the configuration `at`.

@@ -31,7 +31,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::{Key, Tree};
 
 use self::blocks::Blocks;
-pub(crate) use self::difference::{apply_difference, differences, restore_keys};
+pub(crate) use self::difference::{apply_difference, differences, restore_keys, restored_rows};
 use self::entry::Parts;
 pub use self::entry::{Entry, Expiry, Lock};
 pub use self::lock::Availability;
@@ -243,10 +243,11 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn size(&self) -> usize {
-        self.rows.size()
-            + self.tombstones.size
-            + self.prefix_tombstones.size
-            + self.queues.waiters.size()
+        self.rows.size() + self.tombstones.size + self.prefix_tombstones.size + self.waiters_size()
+    }
+
+    pub(crate) fn waiters_size(&self) -> usize {
+        self.queues.waiters.size()
     }
 }
 

@@ -7,10 +7,11 @@
 //! The oldest versions of a key are removed when it has too many, or when they were replaced too long ago.
 //! A look-up that would need one of them fails with a [`Gap`]. It never returns a wrong or partial answer.
 //!
-//! `read.rs` has the look-ups.
+//! `read.rs` has the look-ups, and `size.rs` what the [quota](crate::quota) needs.
 
 mod adopt;
 mod read;
+mod size;
 
 use std::sync::Arc;
 
@@ -23,8 +24,9 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_base::tree::Tree;
 
-pub(crate) use self::adopt::adopt;
+pub(crate) use self::adopt::{adopt, adopts};
 pub use self::read::{Gap, Keys, Moment};
+pub(crate) use self::size::{KeyChange, key_of};
 use crate::acl::Kind;
 use crate::entry::Author;
 use crate::format::Format;
@@ -260,9 +262,8 @@ pub(crate) fn record(tx: &mut Tx<'_>, author: Option<&Author>) {
         match changed {
             ChangedTopic::Key { old, new } => add(old.as_ref(), new.as_ref()),
             ChangedTopic::Tree(tree) => {
-                let mut outermost: Vec<_> = scopes.iter().map(|it| &it.rule.prefix).collect();
-                outermost.dedup_by(|inner, outer| inner.starts_with(outer));
-                outermost.iter().flat_map(|it| tree.rows(it)).for_each(|it| add(Some(it), None));
+                let rows = outermost(&scopes).into_iter().flat_map(|it| tree.rows(it));
+                rows.for_each(|it| add(Some(it), None));
             }
             ChangedTopic::Topic(_) => {}
         }
@@ -270,6 +271,13 @@ pub(crate) fn record(tx: &mut Tx<'_>, author: Option<&Author>) {
     if has_changed {
         tx.effects.touch(Topic);
     }
+}
+
+/// The prefixes of the scopes that are in no other one.
+fn outermost(scopes: &[Scope]) -> Vec<&[u8]> {
+    let mut prefixes: Vec<_> = scopes.iter().map(|it| &*it.rule.prefix).collect();
+    prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
+    prefixes
 }
 
 fn user_of(state: &Snapshot, author: &Author) -> Option<Box<str>> {
@@ -426,6 +434,11 @@ impl Table {
             self.versions.range((key.clone(), number)..).next().map(|it| &it.0.0)
         };
         std::iter::successors(next(from, 0), move |key| next(key, u64::MAX))
+    }
+
+    /// The rules in force, sorted by prefix.
+    pub(crate) fn rules(&self) -> Vec<Rule> {
+        self.scopes.iter().map(|it| it.rule.clone()).collect()
     }
 
     /// Whether the changes of a key are kept.

@@ -166,6 +166,17 @@ impl Snapshot {
     ///
     /// The first limit that they exceed.
     pub fn admit_commands(&self, commands: &[Command], limits: &Limits) -> Result<(), Exceeded> {
+        self.count_copies(commands, limits).map(drop)
+    }
+
+    /// About how many bytes of nodes and services the checks that commands write would repeat.
+    pub(crate) fn copies_size(&self, commands: &[Command]) -> usize {
+        let mut unlimited = Limits::default();
+        unlimited.settings().for_each(|(_, max)| *max = usize::MAX);
+        self.count_copies(commands, &unlimited).unwrap_or_default()
+    }
+
+    fn count_copies(&self, commands: &[Command], limits: &Limits) -> Result<usize, Exceeded> {
         let mut copies = Copies::new(self, limits);
         for command in commands {
             if let Command::Catalog(catalog::Command::Register(it)) = command {
@@ -174,7 +185,7 @@ impl Snapshot {
                 copies.put(row)?;
             }
         }
-        Ok(())
+        Ok(copies.total)
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! Entries that do not add to the size are always admitted. The quota has no effect on entries that are in the log,
 //! so a state above it opens and shrinks as usual.
+//!
+//! Restores and deletions can add versions to the history of keys. `trim.rs` makes room for them.
+
+mod trim;
 
 use std::collections::VecDeque;
 
@@ -9,6 +13,8 @@ use tribune_base::id::Index;
 
 use crate::catalog::{self, Check};
 use crate::entry::Entry;
+use crate::kv_history::Command::Rollback;
+use crate::kv_history::{KeyChange, Moment};
 use crate::outcome::Refusal;
 use crate::size::{self, OUTPUT_MIN};
 use crate::store::Store;
@@ -43,10 +49,15 @@ pub struct Quota {
     unapplied: VecDeque<(Index, usize)>,
     /// The sum of these growths.
     growth: usize,
+    /// The position of the last entry that may change any number of keys.
+    last_bulk_change: Index,
+    /// The position of the last entry that removes versions to make room.
+    last_trim: Index,
 }
 
 impl Quota {
-    /// Admits `entry` for the position `at` of the log. May shorten the outputs of its checks.
+    /// Admits `entry` for the position `at` of the log. May shorten the outputs of its checks, and add commands that
+    /// remove old versions of keys.
     ///
     /// # Errors
     ///
@@ -69,27 +80,71 @@ impl Quota {
                 "{FULL}: the backup alone has more than {max} bytes. limits.state_max_size sets the quota"
             )));
         }
-        let room = self.room(state, max);
-        let mut growth = estimate(state, entry);
-        if room < growth {
-            growth = trial(state, entry);
+        let (room, len) = (self.room(state, max), entry.commands.len());
+        let growth = if let Some((backup, parts)) = restored(state, entry) {
+            trim::for_restore(state, max, entry, (backup, &parts))?.saturating_sub(state.size())
+        } else if entry.commands.iter().all(|it| is_exempt(state, it)) {
+            self.admit_exempt(state, max, entry)
+        } else {
+            self.admit_growth(state, (room, max), entry)?
+        };
+        if len < entry.commands.len() {
+            self.last_trim = at;
         }
-        if room < growth {
-            checks(entry).for_each(|(node, check)| shorten_output(state, &node, check));
-            growth = trial(state, entry);
-        }
-        if room < growth {
-            return Err(Refusal::new(format!(
-                "{FULL}: it has {} bytes, and this write would add {growth}. Delete data, or raise the quota of \
-                 {max} bytes with limits.state_max_size",
-                state.size()
-            )));
+        if entry.commands.iter().any(is_bulk_change) {
+            self.last_bulk_change = at;
         }
         if 0 < growth {
             self.unapplied.push_back((at, growth));
             self.growth += growth;
         }
         Ok(())
+    }
+
+    /// Returns the growth of an entry that is never refused.
+    fn admit_exempt(&self, state: &Snapshot, max: usize, entry: &mut Entry) -> usize {
+        let changes = trim::freed_keys(state, &entry.commands);
+        let is_recorded = !changes.is_empty();
+        let growth = growth_of(state, entry, changes);
+        // One removal of versions makes room for many small deletions.
+        let is_room_due = state.log_index() < self.last_trim && growth < trim::size_max(max) - max;
+        if is_recorded && !is_room_due && trim::size_max(max) < state.size() + self.growth + growth
+        {
+            return trim::for_deletion(state, max, entry).saturating_sub(state.size());
+        }
+        growth
+    }
+
+    /// Returns the growth of an entry that must fit into `room`.
+    fn admit_growth(
+        &self,
+        state: &Snapshot,
+        (room, max): (usize, usize),
+        entry: &mut Entry,
+    ) -> Result<usize, Refusal> {
+        // Until such a change is applied, any key may differ from the version that a rollback gives it.
+        let is_unsettled = state.log_index() < self.last_bulk_change;
+        let least = if is_unsettled { rewrite_growth(state, entry) } else { 0 };
+        let mut growth = estimate(state, entry).max(least);
+        if room < growth {
+            growth = trial(state, entry).max(least);
+        }
+        if room < growth {
+            checks(entry).for_each(|(node, check)| shorten_output(state, &node, check));
+            growth = trial(state, entry).max(least);
+        }
+        if room < growth {
+            let history = match state.kv_history.size() {
+                0 => String::new(),
+                size => format!(", {size} of them in kv_history"),
+            };
+            return Err(Refusal::new(format!(
+                "{FULL}: it has {} bytes{history}, and this write would add {growth}. Delete data, or raise the \
+                 quota of {max} bytes with limits.state_max_size",
+                state.size()
+            )));
+        }
+        Ok(growth)
     }
 
     /// Like [`admit`](Self::admit), for commands that do not depend on each other. Replaces each one that does not
@@ -124,12 +179,53 @@ fn estimate(state: &Snapshot, entry: &Entry) -> usize {
             kv::Command::Set { key, value, .. } | kv::Command::Cas { key, value, .. },
         ) = command
         {
-            size::ROW + size::of_key(key, value)
+            2 * (size::ROW + size::of_key(key, value))
+        } else if let Command::KvHistory(Rollback { keys, to, .. }) = command {
+            let changes = state.all().kv_compare(keys, Moment::NOW, *to);
+            growth_of(state, entry, changes.unwrap_or_default())
         } else {
-            size::of_row(command)
+            2 * size::of_row(command)
         }
     };
-    entry.commands.iter().filter(|it| !is_exempt(state, it)).map(|it| 2 * size(it)).sum()
+    entry.commands.iter().filter(|it| !is_exempt(state, it)).map(size).sum::<usize>()
+        + state.copies_size(&entry.commands)
+        + growth_of(state, entry, trim::freed_keys(state, &entry.commands))
+}
+
+/// How much the rollbacks of an entry add if none of their keys exists.
+fn rewrite_growth(state: &Snapshot, entry: &Entry) -> usize {
+    let rows = entry.commands.iter().filter_map(|command| {
+        let Command::KvHistory(Rollback { keys, to, .. }) = command else { return None };
+        state.all().kv_as_of(keys, *to).ok()
+    });
+    growth_of(state, entry, rows.flatten().map(|it| [None, Some(it)]))
+}
+
+/// At most how much an entry adds with these changes of keys that have a history.
+fn growth_of<'a>(
+    state: &Snapshot,
+    entry: &Entry,
+    changes: impl IntoIterator<Item = KeyChange<'a>>,
+) -> usize {
+    changes.into_iter().map(|it| state.kv_history.growth(it, entry.author.as_deref())).sum()
+}
+
+/// The backup that an entry restores, and which parts of it.
+fn restored<'a>(state: &'a Snapshot, entry: &Entry) -> Option<(&'a Snapshot, Vec<restore::Part>)> {
+    entry.commands.iter().find_map(|command| {
+        let Command::Restore(restore::Command::Commit { id, parts }) = command else { return None };
+        Some((state.restore.uploaded(*id)?, parts.clone()))
+    })
+}
+
+const fn is_bulk_change(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Kv(kv::Command::DeleteTree { .. })
+            | Command::Txn(txn::Command::Kv(kv::Command::DeleteTree { .. }))
+            | Command::KvHistory(Rollback { .. })
+            | Command::Restore(restore::Command::Commit { .. })
+    )
 }
 
 fn trial(state: &Snapshot, entry: &Entry) -> usize {

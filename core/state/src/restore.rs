@@ -16,6 +16,7 @@
 
 mod preview;
 mod rows;
+mod size;
 mod supplement;
 
 use std::str::FromStr;
@@ -30,6 +31,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
 pub use self::preview::{Difference, preview, written_after};
+pub(crate) use self::size::{size_of_rows, sizes_of_versions};
 use crate::format::Format;
 use crate::kv_history;
 use crate::outcome::{Outcome, Reason, Refusal, Reply};
@@ -143,6 +145,11 @@ impl Table {
     pub(crate) fn restored_at(index: Index) -> Self {
         let jumps = (index != Index(0)).then_some((index, index)).into_iter().collect();
         Self { committed: Some(Uuid(0)), jumps, ..Self::default() }
+    }
+
+    /// The rows of an upload so far, which are not checked yet.
+    pub(crate) fn uploaded(&self, id: Uuid) -> Option<&Snapshot> {
+        self.upload(id).ok().map(|it| it.loader.state())
     }
 
     /// The [size](Snapshot::size) of the rows that have been uploaded so far.

@@ -47,6 +47,9 @@ pub fn report(event: &Event) {
         Event::OutdatedServer { name, format } => {
             error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it, or raise its max_format");
         }
+        Event::KvHistoryTrimmed => {
+            warn!(target: TARGET, "the state is full, so old versions of keys are removed: raise limits.state_max_size to keep more");
+        }
         Event::TokenChanged(_) | Event::Missed(_) => {}
         Event::Found(it) => warn!(target: TARGET, kind = it.kind, "{it}"),
         Event::Format(event) => report_format(*event),

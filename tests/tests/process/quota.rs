@@ -118,3 +118,31 @@ fn a_backup_may_be_a_little_above_the_quota() {
         assert_eq!(response.status, status, "{}", response.text());
     }
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn restores_and_rollbacks_with_a_history_stay_within_the_quota() {
+    let source = Agent::dev();
+    let backups = b"ab".map(|byte| {
+        for n in 0..10 {
+            assert_eq!(source.put(&format!("/v1/kv/{n}"), vec![byte; 200_000]).status, 200);
+        }
+        source.get("/v1/snapshot").body
+    });
+    let settings = r#"-hcl=kv_history { prefix = "" } limits { state_max_size = 7000000 }"#;
+    let mut server = Agent::start_server("n1", "dc1", &[settings]);
+    for backup in backups.iter().cycle().take(6) {
+        assert_eq!(server.put("/v1/snapshot", backup).status, 200);
+        assert!(server.gauge("consul.state.bytes") < 7e6);
+    }
+    server.expect_log("old versions of keys are removed");
+    server.kill();
+    server.spawn();
+    server.wait_until_ready();
+    assert_eq!(server.get("/v1/history/versions/0").json().as_array().unwrap().len(), 2);
+
+    let good = server.get("/v1/kv/0").index();
+    assert_eq!(server.call("DELETE", "/v1/kv/?recurse", b"").text(), "true");
+    let refusal = server.put(&format!("/v1/history/rollback/?recurse&to={good}"), "");
+    assert!(refusal.status == 507 && refusal.text().contains("kv_history"), "{refusal:?}");
+}

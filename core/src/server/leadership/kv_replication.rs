@@ -445,7 +445,8 @@ impl Stream {
 fn count(Entry { commands, .. }: &Entry) -> (u64, u64) {
     let is_write = |it: &&Command| matches!(it, Command::Kv(kv::Command::Set { .. }));
     let written = commands.iter().filter(is_write).count() as u64;
-    (written, commands.len() as u64 - written)
+    let is_deletion = |it: &&Command| matches!(it, Command::Kv(kv::Command::Delete { .. }));
+    (written, commands.iter().filter(is_deletion).count() as u64)
 }
 
 /// How long the source may wait for a change before it responds without one.

@@ -23,7 +23,7 @@ pub(crate) struct Copies<'a> {
     catalog: &'a Table,
     limits: &'a Limits,
     /// The copies so far, in bytes.
-    total: usize,
+    pub(crate) total: usize,
     /// The nodes that the commands name, in lower case.
     nodes: BTreeMap<Name, NodePlan<'a>>,
     /// Whether a command has changed the spelling of a node.

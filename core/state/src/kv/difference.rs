@@ -4,7 +4,7 @@ use super::entry::{Entry, Expiry, Parts};
 use super::{Availability, Changes, Table};
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
-use crate::session::LOCK_DELAY_MAX;
+use crate::session::{LOCK_DELAY_MAX, Session};
 use crate::table::{Snapshot, Tx};
 
 /// The rows of the keys whose existence, value or flags differ between two sorted lists.
@@ -25,12 +25,34 @@ pub(crate) fn apply_difference(tx: &mut Tx<'_>, difference: BeforeAfter<&Entry>)
     }
 }
 
+/// The rows of each key before and after [`restore_keys`], apart from their locks, indexes and TTLs.
+pub(crate) fn restored_rows<'a>(
+    state: &'a Snapshot,
+    backup: &'a Snapshot,
+) -> impl Iterator<Item = BeforeAfter<&'a Entry>> {
+    pair_with_saved(&state.kv, backup).map(|[old, saved]| {
+        if old.is_some_and(|it| is_in_use(&state.kv, it)) { [old, old] } else { [old, saved] }
+    })
+}
+
+/// Pairs the current rows with those of a backup whose sessions have ended.
+fn pair_with_saved<'a>(
+    current: &'a Table,
+    backup: &'a Snapshot,
+) -> impl Iterator<Item = BeforeAfter<&'a Entry>> {
+    let saved =
+        backup.kv.list(b"").filter(|it| holder(backup, it).is_none_or(|it| !it.delete_keys));
+    pairs(current.list(b""), saved, |it| it.key())
+}
+
+fn holder<'a>(state: &'a Snapshot, row: &Entry) -> Option<&'a Session> {
+    state.all().session(row.session()?).1
+}
+
 /// Makes the keys equal to those of a backup whose sessions have ended. Keys that are in use stay as they are.
 pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
     let (current, mut has_gaps) = (tx.state.kv.clone(), false);
-    let holder = |it: &Entry| backup.all().session(it.session()?).1;
-    let saved = backup.kv.list(b"").filter(|it| holder(it).is_none_or(|it| !it.delete_keys));
-    for (count, rows) in pairs(current.list(b""), saved, |it| it.key()).enumerate() {
+    for (count, rows) in pair_with_saved(&current, backup).enumerate() {
         let noted = tx.effects.key_changes_len();
         match rows {
             [Some(old), _] if is_in_use(&current, old) => {}
@@ -62,7 +84,8 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
     }
     // A holder in the backup may still be working, because it has not noticed the loss of its cluster.
     for (_, row) in backup.all().locked_keys() {
-        let delay = holder(row).map(|it| it.lock_delay.min(LOCK_DELAY_MAX)).unwrap_or_default();
+        let delay =
+            holder(backup, row).map(|it| it.lock_delay.min(LOCK_DELAY_MAX)).unwrap_or_default();
         if !delay.is_zero() && tx.state.lock_availability(row.key()) == Availability::Free {
             tx.state.kv.delay_lock(row.key(), tx.state.clock + delay);
         }

@@ -95,10 +95,7 @@ pub(crate) fn end_locks(tx: &mut Tx<'_>, session: &Session) {
     let until = tx.state.clock + session.lock_delay.min(LOCK_DELAY_MAX);
     let (kv, effects) = (&mut tx.state.kv, &mut tx.effects);
     kv.queues.remove_session(session.id, effects);
-    let from = (session.id, Key::from([]));
-    let locks = kv.locks.range(from..).map(|(lock, ())| lock);
-    let keys = locks.take_while(|it| it.0 == session.id).map(|it| Arc::clone(&it.1));
-    for key in keys.collect::<Vec<_>>() {
+    for key in kv.locked_by(session.id).map(Arc::clone).collect::<Vec<_>>() {
         if session.delete_keys {
             kv.delete(&key, effects);
         } else {
@@ -111,6 +108,12 @@ pub(crate) fn end_locks(tx: &mut Tx<'_>, session: &Session) {
 }
 
 impl Table {
+    /// The keys whose locks a session holds.
+    pub(crate) fn locked_by(&self, session: SessionId) -> impl Iterator<Item = &Key> {
+        let locks = self.locks.range((session, Key::from([]))..).map(|(lock, ())| lock);
+        locks.take_while(move |it| it.0 == session).map(|it| &it.1)
+    }
+
     /// The lock of a key, if a session holds it.
     pub(super) fn lock(&self, key: &[u8]) -> Option<Lock> {
         self.get(key).and_then(Entry::lock)

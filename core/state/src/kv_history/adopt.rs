@@ -3,17 +3,21 @@
 use super::{Table, Topic, Version};
 use crate::table::{Snapshot, Tx};
 
-/// Gives a new cluster the history of a backup, as far as its own rules allow. A cluster that has versions,
-/// or keys under its rules, keeps its own history. The caller restores the keys next. Returns whether
-/// the history was replaced.
+/// Whether a restore replaces the history. A cluster that has versions, or keys under its rules, keeps its own.
+pub(crate) fn adopts(state: &Snapshot, backup: &Snapshot) -> bool {
+    state.has_kv_history()
+        && state.recorded_rows(b"").next().is_none()
+        && state.kv_history.versions.is_empty()
+        && !backup.kv_history.versions.is_empty()
+}
+
+/// Gives a new cluster the history of a backup, as far as its own rules allow. The caller restores the keys next.
+/// Returns whether the history was replaced.
 pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) -> bool {
-    let (own, saved) = (&tx.state.kv_history, &backup.kv_history);
-    let rules: Vec<_> = own.scopes.iter().map(|it| it.rule.clone()).collect();
-    let has_keys =
-        rules.iter().any(|it| tx.state.all().kv_from(&it.prefix, &it.prefix).next().is_some());
-    if rules.is_empty() || has_keys || !own.versions.is_empty() || saved.versions.is_empty() {
+    if !adopts(tx.state, backup) {
         return false;
     }
+    let (own, saved) = (&tx.state.kv_history, &backup.kv_history);
     let (index, clock, newest) = (tx.effects.at, tx.state.clock, saved.newest.max(tx.stamp));
     let mut history = Table::default();
     (history.scopes, history.newest) = (saved.scopes.clone(), newest);
@@ -22,7 +26,7 @@ pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) -> bool {
         let version = Version { clock, ..Version::clone(version) };
         history.update(&id.0, |it| _ = it.versions.insert(id.clone(), version.into()));
     }
-    history.configure(&rules, index, tx.stamp);
+    history.configure(&own.rules(), index, tx.stamp);
     // None of the keys exists here. For those that are restored, the new row replaces this deletion.
     for (_, row) in backup.all().kv_list(b"").1.filter(|(key, _)| own.scope(key).is_some()) {
         let deletion =

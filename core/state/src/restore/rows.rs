@@ -51,11 +51,7 @@ fn write_catalog(tx: &mut Tx<'_>, saved: Reader<'_>) {
         let removals = removals(&registration(current, node), wanted.as_ref());
         removals.into_iter().for_each(|it| apply(tx, it));
     }
-    for node in saved.nodes().1 {
-        let renamed = node.id.and_then(|id| current.resolve_node(&id.to_string()));
-        if has_agent(current, node) || renamed.is_some_and(|it| has_agent(current, it)) {
-            continue;
-        }
+    for node in saved.nodes().1.filter(|it| !is_superseded(current, it)) {
         let mut wanted = registration(saved, node);
         let known = current.node_checks(&node.name).1;
         wanted.checks.iter_mut().for_each(|it| update_status(it, &known));
@@ -93,7 +89,13 @@ fn update_status(check: &mut Check, known: &[&Check]) {
     }
 }
 
-fn has_agent(rows: Reader<'_>, node: &Node) -> bool {
+/// Whether an agent has the name or the id of a node of the backup.
+pub(super) fn is_superseded(current: Reader<'_>, saved: &Node) -> bool {
+    let renamed = saved.id.and_then(|id| current.resolve_node(&id.to_string()));
+    has_agent(current, saved) || renamed.is_some_and(|it| has_agent(current, it))
+}
+
+pub(super) fn has_agent(rows: Reader<'_>, node: &Node) -> bool {
     rows.node_checks(&node.name).1.iter().any(|it| it.id == SERF_HEALTH)
 }
 

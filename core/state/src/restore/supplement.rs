@@ -23,10 +23,9 @@ impl Entry {
         let [table::Command::Restore(Command::Commit { id, parts })] = &self.commands[..] else {
             return;
         };
-        let (Ok(upload), true) = (state.restore.upload(*id), parts.contains(&Part::Acl)) else {
+        let (Some(backup), true) = (state.restore.uploaded(*id), parts.contains(&Part::Acl)) else {
             return;
         };
-        let backup = upload.loader.state();
         // Evictions come first, because the backup may give the name of an evicted node to another one.
         let evictions = evictions(state, backup, now).flat_map(|it| evict(state, it));
         self.commands.splice(..0, evictions);

@@ -9,11 +9,13 @@
 //!
 //! The backup may come from a lost cluster, whose clients still know its indexes and fencing tokens, also
 //! those from after the backup. Therefore the commit skips all indexes that this cluster can have used. From
-//! then on, [`Snapshot::index`] is greater than [`Snapshot::log_index`].
+//! then on, [`Snapshot::index`] is greater than [`Snapshot::log_index`]. Their number follows from the backup's age,
+//! which `age.rs` corrects.
 //!
 //! Those clients may also know rows that this cluster has never had. So an answer from before
 //! [`Snapshot::restored_at`] counts as outdated.
 
+mod age;
 mod preview;
 mod rows;
 mod size;
@@ -30,6 +32,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
+pub use self::age::with_right_age;
 pub use self::preview::{Difference, preview, written_after};
 pub(crate) use self::size::{size_of_rows, sizes_of_versions};
 use crate::format::Format;

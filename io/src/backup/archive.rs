@@ -148,14 +148,14 @@ impl Backup {
     }
 }
 
-/// Passes the chunks of an archive to `chunk`. They are verified only when this function has succeeded.
+/// Passes the chunks of an archive to `chunk`, each with the description. They are verified only when this function has succeeded.
 ///
 /// # Errors
 ///
 /// The archive is not an intact backup, or `chunk` has failed.
 pub fn read(
     input: impl Read,
-    mut chunk: impl FnMut(Bytes) -> Result<(), ArchiveError>,
+    mut chunk: impl FnMut(&Meta, Bytes) -> Result<(), ArchiveError>,
 ) -> Result<Meta, ArchiveError> {
     let mut archive = tar::Archive::new(GzDecoder::new(input));
     // Without `raw`, the library would read extended headers of any length into memory.
@@ -182,7 +182,7 @@ pub fn read(
         }
         hash.update(&prefix);
         hash.update(&bytes);
-        chunk(bytes.into())?;
+        chunk(&meta, bytes.into())?;
     }
     if read_up_to(next(SUMS)?, TEXT_LEN_MAX)? != checksums(&json, hash.finish()).as_bytes() {
         return Err(ArchiveError::Content("the checksums are wrong"));
@@ -206,7 +206,7 @@ pub(super) fn meta_of(input: impl Read) -> Option<Meta> {
 /// The archive is not an intact backup.
 pub fn load(input: impl Read) -> Result<(Meta, Snapshot), ArchiveError> {
     let mut loader = Loader::for_backup();
-    let meta = read(input, |chunk| Ok(loader.add(&chunk)?))?;
+    let meta = read(input, |_, chunk| Ok(loader.add(&chunk)?))?;
     Ok((meta, loader.finish()?))
 }
 

@@ -42,7 +42,7 @@ pub fn save(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io:
     let saved = write(&mut file).and_then(|()| {
         file.sync_all()?;
         file.rewind()?;
-        let meta = archive::read(&file, |_| Ok(())).map_err(io::Error::other)?;
+        let meta = archive::read(&file, |_, _| Ok(())).map_err(io::Error::other)?;
         fs::rename(&temporary, path).map_err(context)?;
         File::open(temporary.with_file_name(""))?.sync_all()?;
         Ok(meta)

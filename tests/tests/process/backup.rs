@@ -5,6 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use tribune_tests::agent::{Agent, eventually, scratch};
 
+use crate::clocks::{fake_clock, set_clock};
+
 /// Locks a key with a new session, and returns the fencing token.
 pub(crate) fn lock(agent: &Agent, key_and_parameters: &str) -> u64 {
     let session = agent.put("/v1/session/create", "").json();
@@ -160,4 +162,23 @@ fn a_failed_command_is_reported_also_after_a_restart_until_it_succeeds() {
     eventually("the finding ends", || copy.exists() && !findings(&server).contains("backup"));
     server.run(&["snapshot", "inspect", copy.to_str().unwrap()]);
     assert!(!(server.log() + server.get("/v1/agent/self").text()).contains("hunter2"));
+}
+
+#[test]
+#[ignore = "needs libfaketime: use .ci/run processes"]
+fn fencing_tokens_do_not_go_back_after_a_clock_was_ahead() {
+    for at_backup in ["+0", "+1h"] {
+        let mut lost = Agent::prepare(&["-dev"]);
+        fake_clock(&mut lost, "+1h");
+        lost.spawn();
+        lost.wait_until_ready();
+        set_clock(&lost, at_backup);
+        let backup = lost.get("/v1/snapshot").body;
+        let last = (0..20).map(|n| lock(&lost, &format!("{n}?"))).max().unwrap();
+
+        let new = Agent::dev();
+        assert_eq!(new.put("/v1/snapshot", backup).status, 200);
+        let first = lock(&new, "0?");
+        assert!(last < first && first < 1 << 40, "{first} after {last}");
+    }
 }

@@ -262,3 +262,30 @@ fn a_restore_evicts_what_the_backup_has_evicted_and_spares_a_successor_with_the_
     let bytes = Bytes::copy_from_slice(&bytes[..bytes.len() - 1]);
     assert_eq!(run(&[Command::Chunk { id: ID, number: 0, bytes }], &Part::ALL), [(3, false)]);
 }
+
+#[test]
+fn the_jump_follows_from_the_time_of_the_archive_also_after_a_wrong_clock() {
+    const WEEK: u64 = 7 * 24 * 3_600;
+    const NOW: u64 = 3_000 * WEEK;
+    // The seconds at the last entry and at the backup, and the age that results.
+    for (written, taken, age) in [
+        (NOW - 9, NOW - 5, 9),
+        (NOW + 3_600, NOW - 5, 5),
+        (NOW + 3_600, NOW + 3_605, WEEK),
+        (1, NOW - 5, WEEK + 5),
+    ] {
+        let [written, taken, now] = [written, taken, NOW].map(|it| WallTime(it * 1_000));
+        let lost = store(["a", "b"].map(|it| Entry { stamp: written, ..set(it, vec![7; 70_000]) }));
+        let chunks = lost.view().to_chunks().into_iter().map(|it| with_right_age(it, taken, now));
+        let mut store = store(
+            (0..)
+                .zip(chunks)
+                .map(|(number, bytes)| Command::Chunk { id: ID, number, bytes }.into()),
+        );
+        store.next(Entry { stamp: now, ..commit().into() });
+        assert_eq!(store.view().index(), Index(age * 1_000_000 + 3));
+        assert_eq!(values(store.view()), values(lost.view()));
+    }
+    let damaged = Bytes::from_static(b"\x82\x0d\xff");
+    assert_eq!(with_right_age(damaged.clone(), WallTime(1), WallTime(2)), damaged);
+}

@@ -15,9 +15,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 use tribune_api::error::Error;
+use tribune_api::history::parse_time;
 use tribune_api::http::{Request, Response};
 use tribune_api::snapshot::{Upload, UploadAction};
+use tribune_base::time::WallTime;
 use tribune_core::admission::BODY_TIMEOUT;
+use tribune_state::restore::with_right_age;
 
 use crate::backup::archive::{self, Meta};
 use crate::edge::api::Api;
@@ -28,6 +31,7 @@ use crate::http_server::discard_body;
 pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) -> Response {
     let request = request.to_owned(&api.agent.view().context.node);
     let (mut upload, mut action) = Upload::begin(api.agent.new_id(), request);
+    let now = api.agent.view().wall(api.agent.now());
     let (mut body, mut archive) = (Some(body), None);
     let response = loop {
         action = match action {
@@ -39,7 +43,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
                 upload.on_response(answer.map_or_else(Response::from, Response::from))
             }
             UploadAction::Read => {
-                archive = archive.or_else(|| body.take().map(read_archive));
+                archive = archive.or_else(|| body.take().map(|it| read_archive(it, now)));
                 let Some((chunks, _)) = &mut archive else { unreachable!("the body is read once") };
                 upload.on_read(chunks.recv().await.unwrap_or(Err(Error::ShuttingDown)))
             }
@@ -64,11 +68,17 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
 type Chunk = Result<Option<Bytes>, Error>;
 
 /// Reads the archive in a thread, until the receiver is dropped. The thread returns the rest of the body.
-fn read_archive(body: Incoming) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Incoming)>) {
+fn read_archive(
+    body: Incoming,
+    now: WallTime,
+) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Incoming)>) {
     let (sender, chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
     let reading = tokio::task::spawn_blocking(move || {
-        let send = |it| Ok(sender.blocking_send(Ok(Some(it))).map_err(io::Error::other)?);
+        let send = |meta: &Meta, chunk| {
+            let chunk = with_right_age(chunk, parse_time(&meta.time).unwrap_or(now), now);
+            Ok(sender.blocking_send(Ok(Some(chunk))).map_err(io::Error::other)?)
+        };
         let meta = archive::read(&mut body, send);
         _ = sender
             .blocking_send(meta.as_ref().map(|_| None).map_err(|it| Error::bad(it.to_string())));

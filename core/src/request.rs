@@ -35,6 +35,7 @@ use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
+use tribune_state::kv_history::Now;
 
 pub use self::access::Attempt;
 pub use self::exchange::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester, Task};
@@ -230,7 +231,8 @@ impl<A: Answers> Arrival<'_, A> {
             Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),
             Plan::Download(download) => Step::Download(download),
             Plan::Acl { .. } => Step::Done(Error::NoAcl.into()),
-            Plan::Read(read) => {
+            Plan::Read(mut read) => {
+                read.set_now(|| Now { wall: view.wall(now), clock: view.snapshot.clock() });
                 let mut step = self::read(read, view, now, answers);
                 if let Step::Submit(Call::Read { read, .. }) = &mut step
                     && caller.token.is_some()

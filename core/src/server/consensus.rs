@@ -246,6 +246,11 @@ impl Consensus {
         Ok(())
     }
 
+    /// The clock of the log. Zero: this server does not know it yet.
+    pub(crate) fn time(&self, now: Instant) -> LeaderTime {
+        self.clock.map_or(LeaderTime(0), |it| it.time(now))
+    }
+
     /// Appends an entry to the log, with the current time. Also returns its length.
     pub(crate) fn propose(
         &mut self,
@@ -259,7 +264,7 @@ impl Consensus {
         }
         let entry = permit.entry_mut();
         entry.stamp = cx.wall();
-        entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
+        entry.clock = self.time(cx.now());
         let bytes = envelope.encode(entry);
         let len = bytes.len();
         Ok((self.raft.propose(cx.now(), bytes)?, len))

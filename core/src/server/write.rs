@@ -14,6 +14,7 @@ use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
 use tribune_state::entry::Envelope;
 use tribune_state::kv::Command::{Cas, Set};
+use tribune_state::kv_history::Now;
 use tribune_state::quota::Quota;
 use tribune_state::receipt::Mark;
 use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog};
@@ -197,7 +198,7 @@ impl Writes {
         self.mesh.expand(replica.view(), entry)
     }
 
-    /// Checks that the state has room for the next entry of this leader.
+    /// Places the times in the next entry of this leader, and checks that the state has room for it.
     pub(crate) fn admit(
         &mut self,
         cx: &mut Cx,
@@ -205,6 +206,8 @@ impl Writes {
         replica: &Replica,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
+        let clock = consensus.time(cx.now()).max(replica.view().clock());
+        replica.view().place_rollbacks(entry, Now { wall: cx.wall(), clock })?;
         let (at, len) = (consensus.raft().last().index.next(), entry.commands.len());
         self.quota.admit(replica.view(), cx.config().context.state_max, entry, at)?;
         if len < entry.commands.len() {

@@ -330,6 +330,11 @@ impl Table {
     }
 }
 
+/// Whether `time` is further after `other` than the clocks of sound servers differ.
+pub(crate) const fn is_ahead(time: WallTime, other: WallTime) -> bool {
+    other.0.saturating_add(SKEW_MAX_MS) < time.0
+}
+
 fn owner(change: &HealthChange) -> Owner {
     if change.service.is_empty() {
         Owner::Node(fold(&change.node))
@@ -348,6 +353,9 @@ const LEADERS_MAX: usize = 100;
 
 /// The number of characters of an output that are kept.
 const OUTPUT_MAX: usize = 200;
+
+/// Clocks that differ by more than this are not both right.
+const SKEW_MAX_MS: u64 = 60_000;
 
 /// The minimum time between two samples.
 const TIME_STEP_MS: u64 = 1_000;

@@ -7,9 +7,10 @@
 //! The oldest versions of a key are removed when it has too many, or when they were replaced too long ago.
 //! A look-up that would need one of them fails with a [`Gap`]. It never returns a wrong or partial answer.
 //!
-//! `read.rs` has the look-ups, and `size.rs` what the [quota](crate::quota) needs.
+//! `read.rs` has the look-ups, `place.rs` what a wrong clock means for them, and `size.rs` what the [quota](crate::quota) needs.
 
 mod adopt;
+mod place;
 mod read;
 mod size;
 
@@ -25,6 +26,7 @@ use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_base::tree::Tree;
 
 pub(crate) use self::adopt::{adopt, adopts};
+pub use self::place::Now;
 pub use self::read::{Gap, Keys, Moment};
 pub(crate) use self::size::{KeyChange, key_of};
 use crate::acl::Kind;

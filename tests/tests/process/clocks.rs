@@ -4,8 +4,11 @@ mod suspend;
 
 use std::fs;
 use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde_json::Value;
+use tribune_base::time::WallTime;
 use tribune_tests::agent::{Agent, Response, eventually};
 use tribune_tests::disk::SmallDisk;
 
@@ -205,4 +208,48 @@ fn a_client_agent_with_a_full_disk_uses_its_new_certificates_and_saves_them_late
     disk.free();
     eventually("the agent saves its certificate", || fs::read(&file).unwrap() != first);
     eventually("the finding ends", || cluster.finding(&client, "disk_full").is_none());
+}
+
+/// Restarts a server with a clock that is ahead, as after a boot before the time service has run. Then it writes `app/a`
+/// twice with a right clock. Returns the server, and a time between those writes.
+fn write_after_a_fast_clock(flags: &[&str]) -> (Agent, WallTime) {
+    let own = ["-server", "-bootstrap-expect=1", r#"-hcl=kv_history { prefix = "app/" }"#];
+    let mut server = prepare("n1", "+0", &[&own, flags].concat());
+    let mut killed = Instant::now();
+    for (offset, key) in [("+0", "a"), ("+1h", "boot")] {
+        killed = Instant::now();
+        server.kill();
+        set_clock(&server, offset);
+        server.spawn();
+        server.wait_until_ready();
+        assert_eq!(server.put(&format!("/v1/kv/app/{key}"), "1").status, 200);
+    }
+    set_clock(&server, "+0");
+    // A server reads its wall clock when it wakes.
+    sleep(Duration::from_secs(1));
+    server.put("/v1/kv/app/a", "2");
+    server.put("/v1/kv/app/b", "1");
+    sleep(Duration::from_secs(1));
+    let between = wall();
+    // Longer than the restart has taken, for which the history has no clock.
+    sleep(killed.elapsed());
+    server.put("/v1/kv/app/a", "3");
+    (server, between)
+}
+
+fn wall() -> WallTime {
+    WallTime(UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap())
+}
+
+#[test]
+#[ignore = "needs libfaketime: use .ci/run processes"]
+fn a_rollback_after_a_fast_clock_is_right_or_refused() {
+    let (server, between) = write_after_a_fast_clock(&["-hcl=max_format = 4"]);
+    assert_eq!(server.get(&format!("/v1/history/kv/app/a?raw&at={between:#}")).text(), "2");
+    let roll_back =
+        |to: WallTime| server.put(&format!("/v1/history/rollback/app/?recurse&to={to:#}"), "");
+    let refusal = roll_back(between + Duration::from_mins(30));
+    assert!(refusal.status == 410 && refusal.text().contains("a clock was wrong"), "{refusal:?}");
+    assert_eq!(roll_back(between).text(), "true");
+    assert_eq!(["a", "b"].map(|it| server.get(&format!("/v1/kv/app/{it}?raw")).body), [b"2", b"1"]);
 }

@@ -7,13 +7,13 @@ use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_state::change_log::BeforeAfter;
 use tribune_state::kv::Entry;
-use tribune_state::kv_history::{self, Command, Keys, Moment, Version};
+use tribune_state::kv_history::{self, Command, Keys, Moment, Now, Version};
 use tribune_state::{Author, Topic};
 
 use crate::ask::Ask;
-use crate::endpoint::{Endpoint, Properties};
+use crate::endpoint::{self, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
-use crate::plan::{Context, Plan};
+use crate::plan::{Context, Plan, Read};
 use crate::traffic;
 use crate::v1::kv::{Row, needs_list, require_key};
 use crate::wire::error::Error;
@@ -31,16 +31,30 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 /// A query to the history of keys.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[allow(missing_docs)] // The fields are the parameters of the API.
+#[allow(missing_docs)] // The fields are the parameters of the API, and the present.
 pub enum Query {
     /// The newest versions.
     Versions { keys: Keys, limit: usize },
     /// The keys as they were.
-    AsOf { keys: Keys, at: Moment, raw: bool },
+    AsOf { keys: Keys, at: Moment, raw: bool, now: Option<Now> },
     /// The keys that differ between two moments.
-    Diff { keys: Keys, from: Moment, to: Moment },
+    Diff { keys: Keys, from: Moment, to: Moment, now: Option<Now> },
     /// When an index was committed.
     Time { index: Index },
+}
+
+impl Read {
+    /// Gives the present to a query that has to [place](tribune_state::Reader::kv_place) a time.
+    pub fn set_now(&mut self, present: impl FnOnce() -> Now) {
+        if let endpoint::Query::History(
+            Query::AsOf { at: Moment::Time(_), now, .. }
+            | Query::Diff { from: Moment::Time(_), now, .. }
+            | Query::Diff { to: Moment::Time(_), now, .. },
+        ) = &mut self.query
+        {
+            *now = Some(present());
+        }
+    }
 }
 
 impl Evaluate for Query {
@@ -62,19 +76,25 @@ impl Evaluate for Query {
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
+        let place = |keys, at, now: Option<Now>| {
+            now.map_or(Ok(at), |now| cx.snapshot.kv_place(keys, at, now))
+        };
         Ok(match self {
             Self::Versions { keys, limit } => {
                 let mut versions = cx.snapshot.kv_versions(keys)?;
                 versions.truncate(*limit);
                 cx.json(&versions).into()
             }
-            Self::AsOf { keys, at, raw } => match &*cx.snapshot.kv_as_of(keys, *at)? {
-                [] => Answer::absent(),
-                [row] if *raw => Answer::new(Content::Raw, Bytes::copy_from_slice(row.value())),
-                rows => cx.json(&rows.iter().copied().map(Row::new).collect::<Vec<_>>()).into(),
-            },
-            Self::Diff { keys, from, to } => {
-                let rows = cx.snapshot.kv_compare(keys, *from, *to)?;
+            Self::AsOf { keys, at, raw, now } => {
+                match &*cx.snapshot.kv_as_of(keys, place(keys, *at, *now)?)? {
+                    [] => Answer::absent(),
+                    [row] if *raw => Answer::new(Content::Raw, Bytes::copy_from_slice(row.value())),
+                    rows => cx.json(&rows.iter().copied().map(Row::new).collect::<Vec<_>>()).into(),
+                }
+            }
+            Self::Diff { keys, from, to, now } => {
+                let (from, to) = (place(keys, *from, *now)?, place(keys, *to, *now)?);
+                let rows = cx.snapshot.kv_compare(keys, from, to)?;
                 cx.json(&rows.into_iter().map(Difference).collect::<Vec<_>>()).into()
             }
             Self::Time { index } => {
@@ -129,13 +149,14 @@ fn versions(ask: &Ask<'_>) -> Result<Plan, Error> {
 
 fn as_of(ask: &Ask<'_>) -> Result<Plan, Error> {
     let keys = keys(ask)?;
-    ask.read(Query::AsOf { at: moment(ask, "at")?, raw: ask.has("raw") && !keys.is_prefix, keys })
+    let raw = ask.has("raw") && !keys.is_prefix;
+    ask.read(Query::AsOf { at: moment(ask, "at")?, raw, keys, now: None })
 }
 
 fn diff(ask: &Ask<'_>) -> Result<Plan, Error> {
     let to = if ask.has("to") { moment(ask, "to")? } else { Moment::NOW };
     let from = if ask.has("from") || !ask.has("to") { moment(ask, "from")? } else { Moment::NOW };
-    ask.read(Query::Diff { keys: keys(ask)?, from, to })
+    ask.read(Query::Diff { keys: keys(ask)?, from, to, now: None })
 }
 
 fn time(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -535,7 +535,7 @@ impl From<Refusal> for Error {
 impl From<Gap> for Error {
     fn from(gap: Gap) -> Self {
         // Receipts replicate the text of a refusal, so that keeps its escapes.
-        let (Gap::Off(key) | Gap::Forgotten(key)) = &gap;
+        let (Gap::Off(key) | Gap::Forgotten(key) | Gap::Unplaced(key)) = &gap;
         let escaped = key.escape_ascii().to_string();
         let readable = str::from_utf8(key)
             .map_or_else(|_| escaped.clone(), |it| it.escape_debug().to_string());

@@ -48,6 +48,9 @@ pub enum Gap {
     /// The history began later, or the versions were removed. A later moment may be known.
     #[error("the history of \"{}\" does not go back that far", .0.escape_ascii())]
     Forgotten(Bytes),
+    /// Versions around the time were written while a clock was wrong.
+    #[error("the history of \"{}\" cannot place that time, because a clock was wrong: give an index", .0.escape_ascii())]
+    Unplaced(Bytes),
 }
 
 impl Keys {
@@ -83,7 +86,7 @@ impl From<Gap> for Refusal {
     fn from(gap: Gap) -> Self {
         let reason = match gap {
             Gap::Off(_) => Reason::Invalid,
-            Gap::Forgotten(_) => Reason::Forgotten,
+            Gap::Forgotten(_) | Gap::Unplaced(_) => Reason::Forgotten,
         };
         Self { reason, text: gap.to_string() }
     }

@@ -335,6 +335,7 @@ catalogue! {
     H02 "the history has the rows between the operations of a transaction" Planted;
     H03 "the current version of a key expires" Planted;
     H04 "a key counts as absent before its oldest version" Planted;
+    H05 "versions keep the time of a clock that was ahead" Planted;
 
     C01 "a warning outranks maintenance" Planted;
     C02 "a removed service leaves its checks behind" Planted;

@@ -165,10 +165,12 @@ impl Writes {
         if format < Format::SECOND {
             format = usable_format(cx, consensus, replica).min(Format::SECOND);
         }
-        // Until all servers support the format, they agree in refusing such a transaction.
+        // Until all servers support such a format, they agree in applying the entry by the earlier rules.
         let for_conditions = replica.view().format_for_conditions(permit.entry_mut());
-        if format < for_conditions && for_conditions <= usable_format(cx, consensus, replica) {
-            format = for_conditions;
+        for wanted in [for_conditions, replica.view().format_for_time(cx.wall())] {
+            if format < wanted && wanted <= usable_format(cx, consensus, replica) {
+                format = wanted;
+            }
         }
         let envelope = Envelope { format, mark: mark.map(|it| Mark { arrival: None, ..it }) };
         let (at, len) = consensus.propose(cx, &mut permit, envelope)?;

@@ -15,6 +15,8 @@ use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
 use crate::catalog::{self, Check, Name, Status, fold};
+use crate::format::Format;
+use crate::kv_history;
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
 use crate::shared::Shared;
@@ -141,6 +143,15 @@ impl Snapshot {
     pub fn founded(&self) -> Option<WallTime> {
         self.history.times.first().map(|it| *it.1)
     }
+
+    /// The oldest format in which an entry with this stamp gets its own time. In earlier ones, it gets the newest time so
+    /// far, even if that is from a clock that was ahead.
+    pub fn format_for_time(&self, stamp: WallTime) -> Format {
+        let adopted = self.restore.backup().filter(|it| kv_history::adopts(self, it));
+        let times = [self.history.newest(), self.kv_history.newest()];
+        let mut times = times.into_iter().chain(adopted.map(|it| it.kv_history.newest()));
+        if times.any(|it| is_ahead(it, stamp)) { Format::FIFTH } else { Format::FIRST }
+    }
 }
 
 impl table::Table for Table {
@@ -258,9 +269,9 @@ impl<'a> Reader<'a> {
 
 impl Table {
     /// Records the time of a log entry. Most entries follow another one within a second and change nothing.
-    pub(crate) fn record_time(&mut self, index: Index, at: WallTime) {
-        let newest = self.times.last().map_or(WallTime(0), |it| *it.1);
-        if at.0 < newest.0 + TIME_STEP_MS {
+    pub(crate) fn record_time(&mut self, index: Index, at: WallTime, format: Format) {
+        let newest = self.newest();
+        if at.0 < newest.0 + TIME_STEP_MS && !falls(newest, at, format) {
             return;
         }
         self.times.insert(index, at);
@@ -269,13 +280,17 @@ impl Table {
         }
     }
 
+    fn newest(&self) -> WallTime {
+        self.times.last().map_or(WallTime(0), |it| *it.1)
+    }
+
     /// Removes samples so close to their neighbours that their age at `now` differs by less than 2 %.
     fn thin_out(&mut self, now: WallTime) {
         let mut kept = Tree::default();
         let mut last: Option<WallTime> = None;
         for (index, at) in self.times.iter() {
-            let age = now.0.saturating_sub(at.0);
-            if last.is_none_or(|last| last.0 + age / 100 <= at.0) {
+            let age = now.0.abs_diff(at.0);
+            if last.is_none_or(|last| age / 100 <= last.0.abs_diff(at.0)) {
                 kept.insert(*index, *at);
                 last = Some(*at);
             }
@@ -333,6 +348,11 @@ impl Table {
 /// Whether `time` is further after `other` than the clocks of sound servers differ.
 pub(crate) const fn is_ahead(time: WallTime, other: WallTime) -> bool {
     other.0.saturating_add(SKEW_MAX_MS) < time.0
+}
+
+/// Whether the time falls from `newest` to an entry's `stamp`. It does not for a new leader that is a little behind.
+pub(crate) fn falls(newest: WallTime, stamp: WallTime, format: Format) -> bool {
+    Format::FIFTH <= format && is_ahead(newest, stamp)
 }
 
 fn owner(change: &HealthChange) -> Owner {

@@ -32,6 +32,7 @@ pub(crate) use self::size::{KeyChange, key_of};
 use crate::acl::Kind;
 use crate::entry::Author;
 use crate::format::Format;
+use crate::history::falls;
 use crate::kv::{self, Entry};
 use crate::outcome::{Outcome, Reply};
 use crate::shared::Shared;
@@ -140,7 +141,7 @@ pub(crate) struct Contents {
     scopes: Arc<Vec<Scope>>,
     /// By key and number. The versions of a key have consecutive numbers, and the first one had zero.
     versions: Rows<(Bytes, u64), Version>,
-    /// The newest time in the table. Times never go back, even if the clock of a new leader is behind.
+    /// The time of the last change. It stands still while a new leader is a little behind, and before format 5 never falls.
     newest: WallTime,
     /// When the oldest version of each key is removed. An index over the versions.
     due: Tree<(LeaderTime, Bytes), ()>,
@@ -149,6 +150,17 @@ pub(crate) struct Contents {
 impl Table {
     pub(crate) fn size(&self) -> usize {
         self.versions.size()
+    }
+
+    pub(crate) fn newest(&self) -> WallTime {
+        self.newest
+    }
+
+    /// Lets the next versions have the time of their entries again, after a clock was ahead.
+    pub(crate) fn set_back(&mut self, stamp: WallTime, format: Format) {
+        if falls(self.newest, stamp, format) && !bug!(H05) {
+            self.newest = stamp;
+        }
     }
 }
 

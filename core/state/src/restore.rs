@@ -150,7 +150,12 @@ impl Table {
         Self { committed: Some(Uuid(0)), jumps, ..Self::default() }
     }
 
-    /// The rows of an upload so far, which are not checked yet.
+    /// The rows of the upload in progress, which are not checked yet.
+    pub(crate) fn backup(&self) -> Option<&Snapshot> {
+        self.upload.as_ref().map(|it| it.loader.state())
+    }
+
+    /// The [rows](Self::backup) of the upload with this id.
     pub(crate) fn uploaded(&self, id: Uuid) -> Option<&Snapshot> {
         self.upload(id).ok().map(|it| it.loader.state())
     }

@@ -107,7 +107,8 @@ impl Store {
         assert!(self.state.index < at, "applied {at} after {}", self.state.index);
         self.state.clock = self.state.clock.max(entry.clock);
         self.state.format = self.state.format.max(entry.format());
-        self.state.history.record_time(at, entry.stamp);
+        self.state.history.record_time(at, entry.stamp, self.state.format);
+        self.state.kv_history.set_back(entry.stamp, self.state.format);
         let before = entry.atomic.then(|| self.state.clone());
         self.state.index = at;
         let (state, mut effects) = (&mut self.state, Effects::new(at));

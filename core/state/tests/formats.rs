@@ -318,6 +318,22 @@ fn fourth_format(line: &mut impl FnMut(&str, &[u8])) {
     line("snapshot with a policy", &store.view().to_chunks().concat());
 }
 
+/// Times that fall.
+fn fifth_format(line: &mut impl FnMut(&str, &[u8])) {
+    let rule = Rule { prefix: "".into(), versions_max: 9, age_max: Duration::from_secs(9) };
+    let set =
+        |value: &'static str| kv::Command::Set { key: "a".into(), value: value.into(), flags: 0 };
+    let mut store = Store::default();
+    store.apply(Index(1), &kv_history::Command::Configure(vec![rule]).into());
+    store.apply(Index(2), &Entry { stamp: WallTime(62_001), ..set("1").into() });
+    let entry = Entry { stamp: WallTime(2_000), ..set("2").into() };
+    let envelope = Envelope { format: store.view().format_for_time(entry.stamp), mark: None };
+    line("entry after a clock was ahead", &envelope.encode(&entry));
+    store.apply_logged(Index(3), (envelope, &entry), None);
+    line("snapshot with times that fall", &store.view().to_chunks().concat());
+    assert_eq!(store.view().to_backup().format(), Format::FIRST);
+}
+
 fn single_sign_on(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::acl::{self, AuthMethod, Body, Row, Token};
     use tribune_state::kv_history::{self, Keys, Rule};
@@ -601,6 +617,7 @@ fn formats_keep_their_bytes() {
     mesh_and_mass_failures(&mut line);
     third_format(&mut line);
     fourth_format(&mut line);
+    fifth_format(&mut line);
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);

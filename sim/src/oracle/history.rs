@@ -1,10 +1,11 @@
 //! KH-1: the history of a key consists of its newest versions in the model. KH-2: it has as many of them as its
-//! rule allows, and no more.
+//! rule allows, and no more. KH-3: from format 5 on, a new version has the time of its entry, or at most a minute more.
 
 use bytes::Bytes;
 use tribune_base::id::{Index, Uuid};
+use tribune_base::time::Duration;
 use tribune_state::kv_history::{Command, Keys, Moment, Rule};
-use tribune_state::{Entry, Reader, Snapshot, kv};
+use tribune_state::{Entry, Format, Reader, Snapshot, kv};
 
 use super::Report;
 use super::model::{Model, Row};
@@ -62,6 +63,16 @@ impl History {
             report.require(is_suffix, "KH-1", || {
                 format!("the history is {kept:?}, not the end of {all:?}")
             });
+
+            if let Some(time) =
+                kept.first().filter(|it| it.index == effects.at).and_then(|it| it.time)
+                && Format::FIFTH <= real.snapshot().format()
+            {
+                let right = entry.stamp..=entry.stamp + Duration::from_mins(1);
+                report.require(right.contains(&time), "KH-3", || {
+                    format!("{key:?} has the time {time}, but was written at {}", entry.stamp)
+                });
+            }
 
             // The age of a version counts from the next one. The age of a last deletion counts from itself.
             let is_needed = |n: &usize| {

@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde_json::Value;
+use tribune_api::history::parse_time;
 use tribune_base::time::WallTime;
 use tribune_tests::agent::{Agent, Response, eventually};
 use tribune_tests::disk::SmallDisk;
@@ -237,7 +238,7 @@ fn write_after_a_fast_clock(flags: &[&str]) -> (Agent, WallTime) {
     (server, between)
 }
 
-fn wall() -> WallTime {
+pub(crate) fn wall() -> WallTime {
     WallTime(UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap())
 }
 
@@ -251,5 +252,18 @@ fn a_rollback_after_a_fast_clock_is_right_or_refused() {
     let refusal = roll_back(between + Duration::from_mins(30));
     assert!(refusal.status == 410 && refusal.text().contains("a clock was wrong"), "{refusal:?}");
     assert_eq!(roll_back(between).text(), "true");
+    assert_eq!(["a", "b"].map(|it| server.get(&format!("/v1/kv/app/{it}?raw")).body), [b"2", b"1"]);
+}
+
+#[test]
+#[ignore = "needs libfaketime: use .ci/run processes"]
+fn versions_have_the_right_time_as_soon_as_the_clock_has() {
+    let (server, between) = write_after_a_fast_clock(&[]);
+    let time =
+        |path: &str| parse_time(server.get(path).json()[0]["Time"].as_str().unwrap()).unwrap();
+    assert!(time("/v1/history/versions/app/b") < between);
+    assert!((between..=wall()).contains(&time("/v1/history/versions/app/a")));
+    server.expect_log("the data has format 5 from now on");
+    server.run(&["kv", "rollback", "-recurse", &format!("-to={between:#}"), "app/"]);
     assert_eq!(["a", "b"].map(|it| server.get(&format!("/v1/kv/app/{it}?raw")).body), [b"2", b"1"]);
 }

@@ -62,6 +62,12 @@ fn the_data_and_the_backup_of_format_4_open() {
     assert_eq!(check["Status"], "critical", "a backup has no sessions");
 }
 
+#[test]
+fn the_data_and_the_backup_of_format_5_open() {
+    start_with_rebuilt_source("format-5");
+    restore_and_compare("format-5");
+}
+
 /// The archive has the data directory of a client agent that was killed. Its last answer for a prepared query has expired.
 #[test]
 fn the_saved_cache_of_version_1_opens() {

@@ -7,10 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::{env, fs};
 
+use tribune_api::history::parse_time;
 use tribune_tests::agent::{Agent, Caller, binary, eventually, root};
 use tribune_tests::child::clean_command;
+use tribune_tests::cluster::Cluster;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
+
+use crate::clocks::{fake_clock, set_clock, wall};
 
 in_both_modes!(
     #[ignore = "use .ci/run processes"]
@@ -192,6 +196,48 @@ fn format_4_needs_all_servers_and_old_client_agents_use_it() {
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn format_5_needs_all_servers_and_until_then_their_times_stay_equal() {
+    let (old, mut cluster) = (old_binary().unwrap(), Cluster { servers: Vec::new() });
+    for _ in 0..3 {
+        let n = cluster.prepare(&["-bootstrap-expect=3", r#"-hcl=kv_history { prefix = "" }"#]);
+        cluster.servers[n].binary.clone_from(&old);
+        fake_clock(&mut cluster.servers[n], "+1h");
+        cluster.servers[n].spawn();
+    }
+    cluster.wait_until_ready();
+    // Writes a version, and returns whether it has the right time. All servers must have the same one.
+    let has_right_time = |servers: &[Agent]| {
+        assert_eq!(servers[0].put("/v1/kv/a", format!("{:#}", wall())).status, 200);
+        let newest = |it: &Agent| it.get("/v1/history/versions/a?stale&limit=1").json()[0].clone();
+        eventually("the versions are equal", || {
+            servers.iter().all(|it| newest(it) == newest(&servers[0]))
+        });
+        parse_time(newest(&servers[0])["Time"].as_str().unwrap()).unwrap() <= wall()
+    };
+    assert!(!has_right_time(&cluster.servers));
+    cluster.servers.iter().for_each(|it| set_clock(it, "+0"));
+    for n in 0..3 {
+        assert!(!has_right_time(&cluster.servers), "after {n} servers");
+        let server = &mut cluster.servers[n];
+        server.kill();
+        *server.arguments.iter_mut().find(|it| **it == old).unwrap() =
+            binary().display().to_string();
+        server.spawn();
+        cluster.wait_until_ready();
+        let id = fs::read_to_string(cluster.servers[n].data().join("node-id")).unwrap();
+        eventually("the new release leads", || {
+            let transfer = format!("/v1/operator/raft/transfer-leader?id={}", id.trim());
+            cluster.servers[n].put(&transfer, "");
+            cluster.servers[n].get("/v1/status/leader").json()
+                == cluster.servers[n].server.to_string()
+        });
+    }
+    eventually("new versions have the right time", || has_right_time(&cluster.servers));
+    cluster.servers.iter().for_each(|it| it.expect_log("the data has format 5 from now on"));
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn writes_pass_between_datacenters_of_any_release_and_format() {
     let (old, mut agents) = (old_binary().unwrap(), Vec::<Agent>::new());
     let datacenters =
@@ -215,7 +261,7 @@ fn writes_pass_between_datacenters_of_any_release_and_format() {
             }
         }
     }
-    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["4", "2"], ["1", "1"]]);
+    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["5", "2"], ["1", "1"]]);
 }
 
 fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
@@ -232,7 +278,7 @@ fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
         }
         for server in &*servers {
             server.expect_log(RAISED);
-            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["4", "2"]; 2]);
+            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["5", "2"]; 2]);
         }
         servers[0].add_argument(CAP);
         replace(&mut servers[0], binary(), loads);

@@ -18,9 +18,11 @@ pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) -> bool {
         return false;
     }
     let (own, saved) = (&tx.state.kv_history, &backup.kv_history);
-    let (index, clock, newest) = (tx.effects.at, tx.state.clock, saved.newest.max(tx.stamp));
+    let (index, clock) = (tx.effects.at, tx.state.clock);
     let mut history = Table::default();
-    (history.scopes, history.newest) = (saved.scopes.clone(), newest);
+    (history.scopes, history.newest) = (saved.scopes.clone(), saved.newest.max(tx.stamp));
+    history.set_back(tx.stamp, tx.state.format);
+    let newest = history.newest;
     // Each cluster has its own clock, so the ages of the versions begin again.
     for (id, version) in saved.versions.iter() {
         let version = Version { clock, ..Version::clone(version) };

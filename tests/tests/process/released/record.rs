@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 
 use super::{archive, call, prepare, replicate, start_source, tar, wait_until_ready, with_token};
+use crate::clocks::fake_clock;
 use crate::sign_on::{Provider, REDIRECT};
 
 #[test]
@@ -34,6 +35,10 @@ fn the_data_of_a_release() {
     for place in ["snapshot", "log"] {
         server.kill();
         source.iter().for_each(|_| replicate(&mut server, place));
+        if source.is_some() && !BEFORE_FORMAT_5.contains(&&*name) {
+            write_with_a_fast_clock(&mut server, place);
+            paths.push("/v1/history/versions/?recurse".to_owned());
+        }
         server.spawn();
         wait_until_ready(&mut server);
         if let Some(source) = &source {
@@ -77,6 +82,17 @@ fn the_data_of_a_release() {
     }
     server.kill();
     tar(&server, "-czf", &name, &files);
+}
+
+/// Runs the server once with a clock that is ahead. In format 5, the times of later versions fall.
+fn write_with_a_fast_clock(server: &mut Agent, place: &str) {
+    let (binary, arguments) = (server.binary.clone(), server.arguments.clone());
+    fake_clock(server, "+1h");
+    server.spawn();
+    wait_until_ready(server);
+    call(server, "PUT", "/v1/kv/ahead", place);
+    server.kill();
+    (server.binary, server.arguments) = (binary, arguments);
 }
 
 /// Writes the rows of format 3 that a secure server has: an OIDC method, and a version of a key with its author's name.
@@ -279,6 +295,7 @@ impl Recorder<'_> {
     }
 }
 
+const BEFORE_FORMAT_5: [&str; 5] = ["format-3", "ea0063a4", "format-4", "80a5937c", "7381764b"];
 const BEFORE_FORMAT_4: [&str; 2] = ["format-3", "ea0063a4"];
 const BEFORE_FORMAT_3: [&str; 4] = ["e57c50d", "f699476", "format-2", "1b9190da"];
 

@@ -30,7 +30,7 @@ impl Cluster {
             it.apply(Command::Configure(rules.clone()).into());
             it
         };
-        [Format::FOURTH].map(start).into()
+        [Format::FOURTH, Format::FIFTH].map(start).into()
     }
 
     fn now(&self) -> Now {
@@ -88,7 +88,8 @@ fn a_history_that_began_with_a_fast_clock_answers_for_later_moments() {
     for mut it in Cluster::all(HOUR) {
         it.write(100, 0);
         it.write(200, 0);
-        assert_eq!([-50, 150, 200].map(|time| it.as_of(time)), [None, None, Some(200)]);
+        let between = (it.format == Format::FIFTH).then_some(100);
+        assert_eq!([-50, 150, 200].map(|time| it.as_of(time)), [None, between, Some(200)]);
     }
 }
 
@@ -132,5 +133,37 @@ fn a_clock_that_is_or_was_far_behind_misplaces_no_moment() {
             }
             assert_eq!(it.as_of(6 * HOUR), Some(5 * HOUR));
         }
+    }
+}
+
+#[test]
+fn from_format_5_on_times_fall_unless_the_leader_is_only_a_little_behind() {
+    for (error, has_fallen) in [(HOUR, [false, true]), (50, [false; 2])] {
+        for (mut it, has_fallen) in Cluster::all(0).into_iter().zip(has_fallen) {
+            it.write(100, error);
+            let needed = if error == HOUR { Format::FIFTH } else { Format::FIRST };
+            assert_eq!(it.store.view().format_for_time(wall(110)), needed);
+            it.write(110, 0);
+            let (state, want) = (it.store.view(), wall(if has_fallen { 110 } else { 100 + error }));
+            let version = state.all().kv_newest_version(b"a").unwrap();
+            assert_eq!([version.time, state.all().time_of(state.index())], [Some(want); 2]);
+            assert_eq!(state.founded(), Some(wall(0)));
+            assert_eq!(&Store::restore(state.to_chunks()).unwrap(), &it.store);
+        }
+    }
+}
+
+#[test]
+fn a_new_cluster_in_format_5_does_not_inherit_the_time_of_a_backup() {
+    use crate::restore::{Command, Part};
+
+    let (mut lost, id) = (Cluster::all(HOUR).remove(0), tribune_base::id::Uuid(1));
+    lost.write(100, HOUR);
+    for (mut new, want) in Cluster::all(0).into_iter().zip([100 + HOUR, 0]) {
+        let bytes = lost.store.view().to_backup().to_chunks().remove(0);
+        new.apply(Command::Chunk { id, number: 0, bytes }.into());
+        assert_eq!(new.store.view().format_for_time(wall(0)), Format::FIFTH);
+        new.apply(Command::Commit { id, parts: Part::ALL.into() }.into());
+        assert_eq!(new.store.view().all().kv_newest_version(b"a").unwrap().time, Some(wall(want)));
     }
 }

@@ -17,6 +17,7 @@ use crate::child::{clean_command, reset_process};
 use crate::clock;
 use crate::disk::SmallDisk;
 use crate::docker::Docker;
+use crate::loop_disk::LoopDisk;
 use crate::network::Network;
 use crate::ports::Ports;
 
@@ -40,6 +41,8 @@ pub struct Agent {
     pub clock_offset: i64,
     /// The file system of the data directory, if it has one of its own.
     pub disk: Option<SmallDisk>,
+    /// The same, if it is on a loop device.
+    pub loop_disk: Option<LoopDisk>,
     /// The container in which the process runs, and its memory in bytes.
     container: Option<(Docker, u64)>,
     /// Reserves the ports until the agent has stopped.
@@ -161,6 +164,7 @@ impl Agent {
             limits: Vec::new(),
             clock_offset: 0,
             disk: None,
+            loop_disk: None,
             container: None,
             _ports: ports,
             https: None,
@@ -295,6 +299,15 @@ impl Agent {
     /// Sends a signal by its name (`TERM`, `INT`, `HUP`).
     pub fn signal(&self, name: &str) {
         signal_process(self.pid(), name);
+    }
+
+    /// Sends SIGSTOP, and waits until no thread of the process runs.
+    pub fn freeze(&self) {
+        self.signal("STOP");
+        eventually("the process stands still", || {
+            let stands = |it: String| it.contains("State:\tT") || it.contains("State:\tZ");
+            self.read_of_threads("status").all(stands)
+        });
     }
 
     /// Simulates a slow disk. This needs `strace` and the privilege to trace the process.
@@ -501,11 +514,15 @@ impl Agent {
 
     /// Returns the processor time that the threads of the process have used, without those that have ended.
     pub fn processor_time(&self) -> Duration {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the agent runs");
-        let lines =
-            threads.flatten().flat_map(|it| fs::read_to_string(it.path().join("schedstat")));
+        let lines = self.read_of_threads("schedstat");
         let nanos = lines.filter_map(|it| it.split(' ').next()?.parse::<u64>().ok());
         Duration::from_nanos(nanos.reduce(|sum, it| sum + it).expect("the kernel has `schedstat`"))
+    }
+
+    /// Reads this file in `/proc` for each thread of the process.
+    fn read_of_threads(&self, file: &str) -> impl Iterator<Item = String> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the agent runs");
+        threads.flatten().flat_map(move |it| fs::read_to_string(it.path().join(file)))
     }
 
     fn log_path(&self) -> PathBuf {
@@ -517,6 +534,7 @@ impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
         self.disk = None;
+        self.loop_disk = None;
         // Ignore the error: another process may still write to the directory.
         let _ = fs::remove_dir_all(&self.dir);
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::child::clean_command;
 
@@ -35,8 +35,14 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        _ = clean_command("umount").arg("--lazy").arg(&self.0).status();
+        unmount(&self.0);
     }
+}
+
+/// Also removes the directory, which ends the copies of the mount that `ip netns exec` has made meanwhile.
+pub(crate) fn unmount(dir: &Path) {
+    _ = clean_command("umount").arg("--lazy").arg(dir).status();
+    _ = fs::remove_dir(dir);
 }
 
 const FILLER: &str = "filler";

@@ -12,8 +12,9 @@ use tribune_base::rng::Rng;
 use tribune_tests::agent::{Caller, Response};
 use tribune_tests::client::{Client, Failure};
 
-use crate::Clock;
 use crate::operation::{KEYS, Key, Operation, Outcome, Row, Step, Value};
+use crate::streams::Stream;
+use crate::{Clock, LIVENESS_MAX, setup};
 
 /// What clients have seen.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +22,12 @@ pub(crate) struct History {
     /// The operations that must be linearizable.
     pub(crate) operations: Vec<Operation>,
     pub(crate) stale_reads: Vec<Operation>,
+    /// All reads again, each with its `X-Consul-Index`.
+    pub(crate) answers: Vec<(u64, Operation)>,
+    /// The blocking queries that have missed a change, or have gone back.
+    pub(crate) wrong_waits: Vec<String>,
+    /// The stream of each agent.
+    pub(crate) streams: Vec<Stream>,
     /// The requests that have had no effect, each with its error.
     pub(crate) refusals: Vec<String>,
 }
@@ -29,6 +36,8 @@ impl History {
     pub(crate) fn append(&mut self, other: Self) {
         self.operations.extend(other.operations);
         self.stale_reads.extend(other.stale_reads);
+        self.answers.extend(other.answers);
+        self.wrong_waits.extend(other.wrong_waits);
         self.refusals.extend(other.refusals);
     }
 }
@@ -36,7 +45,7 @@ impl History {
 /// The state that the clients of one history share.
 pub(crate) struct Workload {
     seed: u64,
-    clock: Clock,
+    pub(crate) clock: Clock,
     stopped: AtomicBool,
     /// The session of each client. No fault ends it.
     sessions: Vec<String>,
@@ -61,28 +70,12 @@ impl Workload {
         self.stopped.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until all agents accept writes, and returns how long that took.
-    ///
-    /// # Errors
-    ///
-    /// The position of the first agent that accepts no writes within `max`.
-    pub(crate) fn wait_until_writable(
-        &self,
-        agents: &[Caller],
-        max: Duration,
-    ) -> Result<Duration, usize> {
-        let begun = Instant::now();
-        for (position, agent) in agents.iter().enumerate() {
-            let mut client = Client::of(agent, TIMEOUT);
-            let mut write = || client.call("PUT", "/v1/kv/settled", b"");
-            while !write().is_ok_and(|it| it.status == 200) {
-                if max < begun.elapsed() {
-                    return Err(position);
-                }
-                thread::sleep(RETRY_PAUSE);
-            }
-        }
-        Ok(begun.elapsed())
+    /// Takes a row of a response.
+    pub(crate) fn row(&self, row: &Json) -> Row {
+        let value = BASE64_STANDARD.decode(row["Value"].as_str().unwrap()).unwrap();
+        let value = str::from_utf8(&value).unwrap().parse().unwrap();
+        let client_of = |id| self.sessions.iter().position(|it| it == id).unwrap() as u32;
+        Row { value, holder: row["Session"].as_str().map(client_of) }
     }
 
     /// Reads all folders at all agents, with consistent reads at the first one and default reads at the others.
@@ -99,13 +92,28 @@ impl Workload {
     }
 }
 
+/// Waits until all agents accept writes of `key`.
+pub(crate) fn write_at_all(agents: &[Caller], key: &str) -> Result<(), String> {
+    let deadline = Instant::now() + LIVENESS_MAX;
+    for (place, agent) in agents.iter().enumerate() {
+        let mut client = Client::of(agent, TIMEOUT);
+        while !client.call("PUT", &format!("/v1/kv/{key}"), b"").is_ok_and(|it| it.status == 200) {
+            if deadline < Instant::now() {
+                return Err(format!(
+                    "{} accepts no writes after the last fault",
+                    setup::name(place)
+                ));
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+    Ok(())
+}
+
 /// Runs one client until the history ends.
 pub(crate) fn run(id: u32, agent: &Caller, workload: &Workload) -> History {
     let mut client = RecordingClient::new(id, agent, workload);
-    // The time limit applies if the history panics before it stops the clients.
-    while !workload.stopped.load(Ordering::SeqCst)
-        && workload.clock.now() < Duration::from_secs(120)
-    {
+    while !workload.stopped.load(Ordering::SeqCst) {
         client.run_operation();
         thread::sleep(client.rng.up_to(PAUSE_MAX));
     }
@@ -157,7 +165,7 @@ impl<'a> RecordingClient<'a> {
         let other = (key + 1) % KEYS;
         let (value, second) = (self.value(), self.value());
         let cas = Step::Cas(self.last_seen[key], value);
-        match self.rng.below(24) {
+        match self.rng.below(26) {
             0..4 => self.read(Some(key), ""),
             4..6 => self.read(Some(key), "consistent"),
             6..10 => self.read(None, ""),
@@ -175,6 +183,8 @@ impl<'a> RecordingClient<'a> {
             19 | 20 => self.write(vec![(self.lock, Step::Release(value))]),
             21 => self.write(vec![(self.lock, Step::CheckSession), (key, Step::Set(value))]),
             22 => self.write(vec![(other, Step::Set(second)), (key, cas)]),
+            23 => self.watch(Some(key), (key, value)),
+            24 => self.watch(None, (key, value)),
             _ => self.write(vec![(key, Step::Set(value)), (other, Step::Set(second))]),
         }
     }
@@ -189,17 +199,65 @@ impl<'a> RecordingClient<'a> {
         format!("h/{}/{key}", self.folder)
     }
 
+    /// The path of one key, or of the whole folder.
+    fn path(&self, key: Option<Key>, query: &str) -> String {
+        match key {
+            Some(key) => format!("/v1/kv/{}?{query}", self.name(key)),
+            None => format!("/v1/kv/h/{}/?recurse&{query}", self.folder),
+        }
+    }
+
     /// Reads one key, or the whole folder.
     fn read(&mut self, key: Option<Key>, mode: &str) {
-        let (keys, path) = match key {
-            Some(key) => (key..key + 1, format!("/v1/kv/{}?{mode}", self.name(key))),
-            None => (0..KEYS, format!("/v1/kv/h/{}/?recurse&{mode}", self.folder)),
-        };
         let invoked = self.workload.clock.now();
-        let rows: Vec<Json> = match self.client.call("GET", &path, b"") {
-            Ok(answer) if answer.status == 200 => serde_json::from_slice(&answer.body).unwrap(),
-            Ok(answer) if answer.status == 404 => Vec::new(),
-            Ok(answer) => return self.refuse(&path, answer.text()),
+        let answer = self.client.call("GET", &self.path(key, mode), b"");
+        self.record_read(key, mode, invoked, answer);
+    }
+
+    /// Reads, and then waits for a change with a blocking query. If no other client makes one, it makes `change`.
+    fn watch(&mut self, key: Option<Key>, change: (Key, Value)) {
+        let invoked = self.workload.clock.now();
+        let answer = self.client.call("GET", &self.path(key, ""), b"");
+        let Some(known) = self.record_read(key, "", invoked, answer) else { return };
+        let query = format!("index={known}&wait=10m");
+        let path = self.path(key, &query);
+        let mut waiting = Client::of(self.agent, TIMEOUT);
+        let invoked = self.workload.clock.now();
+        if waiting.send("GET", &path, b"").is_err() {
+            return;
+        }
+        if !waiting.has_response(QUIET_MAX) {
+            let steps = vec![(change.0, Step::Set(change.1))];
+            if self.try_write(steps) != Some(Outcome::Done) {
+                return;
+            }
+            if !waiting.has_response(LIVENESS_MAX) {
+                return self
+                    .history
+                    .wrong_waits
+                    .push(format!("{path} misses the write {change:?}"));
+            }
+        }
+        if let Some(index) = self.record_read(key, &query, invoked, waiting.receive())
+            && index < known
+        {
+            self.history.wrong_waits.push(format!("{path} goes back to the index {index}"));
+        }
+    }
+
+    /// Returns the index of the answer, unless the read has failed.
+    fn record_read(
+        &mut self,
+        key: Option<Key>,
+        query: &str,
+        invoked: Duration,
+        answer: Result<Response, Failure>,
+    ) -> Option<u64> {
+        let (keys, path) = (key.map_or(0..KEYS, |it| it..it + 1), self.path(key, query));
+        let (index, rows): (_, Vec<Json>) = match answer {
+            Ok(it) if it.status == 200 => (it.index(), serde_json::from_slice(&it.body).unwrap()),
+            Ok(it) if it.status == 404 => (it.index(), Vec::new()),
+            Ok(it) => return self.refuse(&path, it.text()),
             Err(Failure::Unsent(error) | Failure::Unanswered(error)) => {
                 return self.refuse(&path, &error.to_string());
             }
@@ -212,24 +270,28 @@ impl<'a> RecordingClient<'a> {
             steps.push((key, Step::Read(row)));
         }
         let operation = self.operation(invoked, steps, Outcome::Done);
-        if mode == "stale" {
+        self.history.answers.push((index, operation.clone()));
+        if query == "stale" {
             self.history.stale_reads.push(operation);
         } else {
             self.history.operations.push(operation);
         }
+        Some(index)
     }
 
     /// Takes a row of a response, and remembers its index.
-    fn parse(&mut self, row: &Json) -> Row {
-        let value = BASE64_STANDARD.decode(row["Value"].as_str().unwrap()).unwrap();
-        let value = str::from_utf8(&value).unwrap().parse().unwrap();
-        self.indexes.insert(value, row["ModifyIndex"].as_u64().unwrap());
-        let client_of = |id| self.workload.sessions.iter().position(|it| it == id).unwrap() as u32;
-        Row { value, holder: row["Session"].as_str().map(client_of) }
+    fn parse(&mut self, json: &Json) -> Row {
+        let row = self.workload.row(json);
+        self.indexes.insert(row.value, json["ModifyIndex"].as_u64().unwrap());
+        row
     }
 
-    /// Sends one step as a request of its own, and several as a transaction.
     fn write(&mut self, steps: Vec<(Key, Step)>) {
+        self.try_write(steps);
+    }
+
+    /// Sends one step as a request of its own, and several as a transaction. `None`: it was refused.
+    fn try_write(&mut self, steps: Vec<(Key, Step)>) -> Option<Outcome> {
         let (method, path, body) = match steps[..] {
             [(key, step)] => self.request(key, step),
             _ => ("PUT", "/v1/txn".to_owned(), self.transaction(&steps)),
@@ -251,6 +313,7 @@ impl<'a> RecordingClient<'a> {
         if outcome == Outcome::Unknown {
             thread::sleep(RETRY_PAUSE);
         }
+        Some(outcome)
     }
 
     /// Sends a write. Now and then, the client closes its connection unless the response comes at once.
@@ -308,10 +371,11 @@ impl<'a> RecordingClient<'a> {
         Operation { client: self.id, folder: self.folder, invoked, returned, steps, outcome }
     }
 
-    fn refuse(&mut self, request: &str, error: &str) {
+    fn refuse<T>(&mut self, request: &str, error: &str) -> Option<T> {
         let (now, client, http) = (self.workload.clock.now(), self.id, self.agent.http);
         self.history.refusals.push(format!("{now:>14?} c{client} {http} {request}: {error}"));
         thread::sleep(RETRY_PAUSE);
+        None
     }
 }
 
@@ -325,6 +389,9 @@ pub(crate) const fn written_value(step: Step) -> Option<Value> {
 
 /// The timeout of a request, which is longer than an election.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a blocking query waits for the write of another client.
+const QUIET_MAX: Duration = Duration::from_millis(50);
 
 /// The maximum pause between the operations of a client.
 const PAUSE_MAX: Duration = Duration::from_millis(12);

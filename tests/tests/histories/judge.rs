@@ -12,14 +12,34 @@ use tribune_tests::child::clean_command;
 
 use crate::clients::{History, written_value};
 use crate::operation::{Operation, Outcome, Row, Step};
+use crate::{setup, streams};
 
 /// Returns all violations in a history. Its files are in `dir`.
 pub(crate) fn check(history: &History, dir: &Path) -> Vec<String> {
-    [impossible_orders(&history.operations, dir), unwritten_values(history)].concat()
+    let mut violations = impossible_orders(&history.operations, dir);
+    violations.extend(unwritten_values(history));
+    violations.extend_from_slice(&history.wrong_waits);
+    for (place, stream) in history.streams.iter().enumerate() {
+        if let Err(violation) = streams::judge::check(stream, history) {
+            violations.push(format!("the stream of {} {violation}", setup::name(place)));
+        }
+    }
+    violations
+}
+
+/// Shows that the checks can fail with this history.
+pub(crate) fn assert_rejects_falsified(history: &History, dir: &Path) {
+    let falsified = falsify(history).expect("a key was written twice, and then read");
+    let found = impossible_orders(&falsified, dir);
+    assert!(found.concat().contains("not linearizable"), "a falsified read passes: {found:?}");
+    let falsified = history.streams.iter().find_map(streams::judge::falsify);
+    for stream in falsified.expect("a key was changed three times") {
+        assert!(streams::judge::check(&stream, history).is_err(), "a falsified stream passes");
+    }
 }
 
 /// Returns a violation for each folder whose operations have no linearizable order.
-pub(crate) fn impossible_orders(operations: &[Operation], dir: &Path) -> Vec<String> {
+fn impossible_orders(operations: &[Operation], dir: &Path) -> Vec<String> {
     let lines: Vec<_> = operations.iter().map(|it| serde_json::to_string(it).unwrap()).collect();
     let file = dir.join("operations.jsonl");
     fs::create_dir_all(dir).unwrap();
@@ -63,7 +83,7 @@ fn unwritten_values(history: &History) -> Vec<String> {
 }
 
 /// The first folder in which a read can be made to return an overwritten value, with that change.
-pub(crate) fn falsify(history: &History) -> Option<Vec<Operation>> {
+fn falsify(history: &History) -> Option<Vec<Operation>> {
     let mut operations = history.operations.clone();
     operations.sort_by_key(|it| it.invoked);
     let set = |it: &Operation| match it.steps[0] {
@@ -104,7 +124,11 @@ pub(crate) fn longest_pause(history: &History) -> Duration {
 pub(crate) fn figures(history: &History) -> String {
     let count = |outcome| history.operations.iter().filter(|it| it.outcome == outcome).count();
     let [done, unmet, unknown] = [Outcome::Done, Outcome::Unmet, Outcome::Unknown].map(count);
-    format!("{done} done, {unmet} unmet, {unknown} unknown, {} refused", history.refusals.len())
+    let refused = history.refusals.len();
+    let spans = Vec::from_iter(history.streams.iter().flat_map(|it| &it.spans));
+    let events: usize = spans.iter().map(|it| it.entries.len()).sum();
+    let streamed = format!("{events} events in {} spans", spans.len());
+    format!("{done} done, {unmet} unmet, {unknown} unknown, {refused} refused, {streamed}")
 }
 
 #[test]

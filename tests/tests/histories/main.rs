@@ -1,7 +1,8 @@
 //! Tests of linearizability: clients use three servers and a client agent while faults occur. They read, write and
 //! lock several keys, also in transactions, and some give up. The recorded results must be those of a single server.
+//! Blocking queries and streams of changes must miss and reorder nothing. `disks` has the histories with faults of disks,
 //! `locks` has the histories of a lock with a queue, a TTL and a lock delay, and `regressions` compares two binaries.
-//! All of them have the agents of `setup` and the faults of `nemesis`.
+//! All of them have the agents of `setup`.
 //!
 //! The seed determines the operations and the faults. Their exact timing depends on the machine, so that a
 //! seed does not reproduce a run exactly. `TRIBUNE_HISTORIES` sets the number of histories, and
@@ -10,25 +11,26 @@
 #![allow(clippy::unwrap_used)]
 
 mod clients;
+mod disks;
 mod judge;
 mod locks;
 mod nemesis;
 #[path = "../../checker/src/operation.rs"]
 mod operation;
 mod regressions;
+mod run;
 mod setup;
+mod streams;
 
 use std::env;
 use std::fs;
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use tribune_tests::agent::{Agent, target};
+use tribune_tests::agent::target;
 use tribune_tests::datacenter::Mode;
 use tribune_tests::in_both_modes;
 
-use crate::clients::{History, Workload};
 use crate::nemesis::Plan;
 use crate::setup::Setup;
 
@@ -47,65 +49,22 @@ fn operations_on_keys_are_linearizable_during_faults_with_partitions(mode: Mode)
     check_histories(mode, 2, true);
 }
 
+#[allow(clippy::print_stdout, reason = "the test prints the faults of each history")]
 fn check_histories(mode: Mode, count: u64, has_network: bool) {
     let count = number("TRIBUNE_HISTORIES").unwrap_or(count);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
     let mut failed = Vec::new();
     for seed in first..first + count {
-        let violations = run(mode, seed, has_network);
+        let name =
+            format!("history-{mode:?}-{seed}{}", if has_network { "-partitions" } else { "" });
+        let plan = Plan::new(seed, has_network);
+        println!("{name}: {plan}");
+        let violations = run::run(&name, seed, Setup::start(mode, has_network), |it| plan.run(it));
         if !violations.is_empty() {
             failed.push((seed, violations));
         }
     }
     assert!(failed.is_empty(), "{} of {count} histories: {failed:#?}", failed.len());
-}
-
-/// Runs one history and returns its violations.
-#[allow(clippy::print_stdout, reason = "the test prints the results of each history")]
-fn run(mode: Mode, seed: u64, has_network: bool) -> Vec<String> {
-    let mut all = Setup::start(mode, has_network);
-    let plan = Plan::new(seed, has_network);
-    let agents: Vec<_> = all.agents().map(Agent::caller).collect();
-    let workload = Workload::new(seed, CLIENTS, &agents[0]);
-    let mut history = History::default();
-    let recovered = thread::scope(|scope| {
-        let clients: Vec<_> = (0..CLIENTS)
-            .map(|id| {
-                let (workload, agent) = (&workload, &agents[id as usize % agents.len()]);
-                scope.spawn(move || clients::run(id, agent, workload))
-            })
-            .collect();
-        plan.run(&mut all);
-        let recovered = workload.wait_until_writable(&agents, LIVENESS_MAX);
-        workload.stop();
-        for client in clients {
-            history.append(client.join().unwrap());
-        }
-        recovered
-    });
-    workload.read_all_folders(&agents, &mut history);
-    let name = format!("history-{mode:?}-{seed}{}", if has_network { "-partitions" } else { "" });
-    let mut violations = judge::check(&history, &dir_of(&name));
-    if let Err(agent) = recovered {
-        violations.push(format!("{} accepts no writes after the last fault", setup::name(agent)));
-    }
-    violations.extend(all.stopped_agents());
-    println!(
-        "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
-        judge::figures(&history),
-        judge::longest_pause(&history),
-        recovered.unwrap_or(LIVENESS_MAX),
-        if violations.is_empty() { "linearizable" } else { "FAILED" },
-    );
-    if violations.is_empty() {
-        let falsified = judge::falsify(&history).expect("a key was written twice, and then read");
-        let found = judge::impossible_orders(&falsified, &dir_of(&name));
-        assert!(found.concat().contains("not linearizable"), "a falsified read passes: {found:?}");
-        fs::remove_dir_all(dir_of(&name)).unwrap();
-    } else {
-        save(&name, &all, history.refusals.into_iter(), &violations);
-    }
-    violations
 }
 
 /// The number in an environment variable.
@@ -137,9 +96,6 @@ impl Clock {
         self.0.elapsed()
     }
 }
-
-/// The number of clients, three per agent.
-const CLIENTS: u32 = 12;
 
 /// The time after the last fault within which all agents must accept writes. An election takes one or two
 /// seconds, and the machine may be busy.

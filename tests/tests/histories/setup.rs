@@ -22,7 +22,11 @@ impl Setup {
         if has_network {
             return Self::start_with(mode, 1, |_| {});
         }
-        Self { datacenter: Datacenter::start(mode), further_clients: Vec::new(), network: None }
+        Self::without_network(Datacenter::start(mode))
+    }
+
+    pub(crate) fn without_network(datacenter: Datacenter) -> Self {
+        Self { datacenter, further_clients: Vec::new(), network: None }
     }
 
     /// Starts the servers and this many client agents in a network. `configure` changes each before its first start.
@@ -80,10 +84,15 @@ impl Setup {
 
     /// A violation for each agent that has stopped by itself.
     pub(crate) fn stopped_agents(&mut self) -> Vec<String> {
-        let agents = self.agents_mut().enumerate();
-        agents
-            .filter_map(|(n, it)| Some(format!("{} stopped with {}", name(n), it.ended()?)))
-            .collect()
+        let mut violations = Vec::new();
+        for (place, agent) in self.agents_mut().enumerate() {
+            if let Some(status) = agent.ended() {
+                let log = agent.log();
+                let reason = log.lines().last().unwrap_or_default();
+                violations.push(format!("{} stopped with {status}: {reason}", name(place)));
+            }
+        }
+        violations
     }
 
     pub(crate) fn save_logs(&self, dir: &Path) {

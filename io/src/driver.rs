@@ -355,7 +355,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             wal::Event::NoSpace(advice) => self.agent.handle(now, Input::NoSpace(advice)),
             wal::Event::Space => self.agent.handle(now, Input::Space),
             wal::Event::Damaged(cause) => {
-                self.execute(now, Output::Event(Event::DiskDamaged(cause)))
+                self.execute(now, Output::Event(Event::DiskDamaged(cause)));
             }
             wal::Event::NeedsSnapshot(through) => {
                 self.agent.handle_shell(now, ShellInput::Damaged(through));

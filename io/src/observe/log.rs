@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use tracing::{debug, error, info, warn};
+use tribune_base::id::{ServerId, Term};
 use tribune_core::Event;
 use tribune_core::event::FormatEvent;
 use tribune_core::rpc::Peer;
@@ -13,16 +14,7 @@ use tribune_state::Status;
 /// Logs an event.
 pub fn report(event: &Event) {
     match event {
-        Event::RoleChanged { role: Role::Leader, term, .. } => {
-            info!(target: TARGET, %term, "cluster leadership acquired");
-        }
-        Event::RoleChanged { role: Role::Candidate, term, .. } => {
-            info!(target: TARGET, %term, "election started");
-        }
-        Event::RoleChanged { role: Role::Follower, term, leader } => match leader {
-            Some(leader) => info!(target: TARGET, %term, %leader, "this server follows the leader"),
-            None => info!(target: TARGET, %term, "no leader is known: an election follows"),
-        },
+        Event::RoleChanged { role, term, leader } => report_role(*role, *term, *leader),
         Event::LeaderUnreachable(leader) => {
             warn!(target: TARGET, %leader, "the leader is unreachable");
         }
@@ -85,6 +77,19 @@ pub fn report(event: &Event) {
             info!(target: TARGET, "the disk has room again: this server accepts writes");
         }
         Event::Agent(event) => report_agent(event),
+    }
+}
+
+fn report_role(role: Role, term: Term, leader: Option<ServerId>) {
+    match (role, leader) {
+        (Role::Leader, _) => info!(target: TARGET, %term, "cluster leadership acquired"),
+        (Role::Candidate, _) => info!(target: TARGET, %term, "election started"),
+        (Role::Follower, Some(leader)) => {
+            info!(target: TARGET, %term, %leader, "this server follows the leader")
+        }
+        (Role::Follower, None) => {
+            info!(target: TARGET, %term, "no leader is known: an election follows")
+        }
     }
 }
 

@@ -84,7 +84,7 @@ fn history(prefixes: &[&'static str]) -> kv_history::Command {
 }
 
 fn roll_back(to: Index) -> kv_history::Command {
-    kv_history::Command::Rollback { keys: Keys::under("".into()), to: Moment::Index(to), cas: None }
+    Rollback { keys: Keys::under("".into()), to: Moment::Index(to), cas: None }
 }
 
 fn delete_tree(prefix: &'static str) -> kv::Command {

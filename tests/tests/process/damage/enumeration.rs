@@ -93,6 +93,7 @@ impl Trial {
         fs::write(path, content).unwrap();
     }
 
+    #[expect(clippy::print_stderr, reason = "the output of a failed test names its case")]
     fn run(&mut self, files: &[PathBuf], damage: Damage) {
         eprintln!("{files:?}: {damage:?}");
         for (n, server) in self.cluster.servers[..3].iter().enumerate() {

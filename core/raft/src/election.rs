@@ -183,6 +183,7 @@ impl Node {
         last_log: LogId,
     ) {
         self.on_log_shown(from, request_term, last_log);
+        self.show_log(from);
         let term = self.hard_state.term;
         if self.leader() == Some(from) && term <= request_term {
             self.on_leader_gone(from, self.now);

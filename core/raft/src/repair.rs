@@ -86,6 +86,17 @@ impl Node {
         }
     }
 
+    /// Shows this log to a server that waits for it, but gets no request for a pre-vote from here. The lost entries may
+    /// have had the configuration that makes one of the two a voter.
+    pub(crate) fn show_log(&mut self, to: ServerId) {
+        let has_lost = self.repair.as_ref().is_some_and(|it| self.log.last() < it.lost);
+        let asks = self.can_start_election() && self.configuration().is_voter(to);
+        if has_lost && !asks && self.leader().is_none() {
+            let (term, last_log) = (self.hard_state.term, self.claimed_end());
+            self.send(to, Message::RequestPreVote { term, last_log });
+        }
+    }
+
     /// The server `from` has no leader. A pre-vote does not tell its term, so this does not lower the floor.
     pub(crate) fn on_pre_vote_granted(&mut self, from: ServerId) {
         if let Some(repair) = &mut self.repair {

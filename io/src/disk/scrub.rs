@@ -73,7 +73,7 @@ impl Scrub {
     fn check_snapshots(&self) -> io::Result<(Vec<String>, Vec<PathBuf>)> {
         let (mut causes, mut damaged) = (Vec::new(), Vec::new());
         let (covered, folder) = (self.segments.covered(), self.dir.join(SNAPSHOTS));
-        let files = snapshot::list(&folder)?;
+        let files = if folder.try_exists()? { snapshot::list(&folder)? } else { Vec::new() };
         if files.first().map_or(Index(0), |it| it.0.index) < covered {
             causes.push(format!("{} has lost the snapshot with entry {covered}", folder.display()));
         }

@@ -20,6 +20,7 @@ use tribune_wal::{Piece, SnapshotReader, SnapshotWriter};
 
 use crate::disk::damage::is_temporary;
 use crate::disk::private;
+use crate::disk::storage::sync_dir;
 
 /// A snapshot file whose checksums are all valid.
 #[derive(Debug)]
@@ -84,7 +85,10 @@ pub fn save(
     last: LogId,
     state: impl FnOnce(WriteChunk<'_>) -> io::Result<()>,
 ) -> io::Result<u64> {
-    private::create_folder(dir)?;
+    if !dir.exists() {
+        private::create_folder(dir)?;
+        sync_dir(dir.parent().unwrap_or(dir))?;
+    }
     let unfinished = dir.join(file_name(last)).with_extension(UNFINISHED);
     let len = write_file(&unfinished, meta.as_ref(), last, state).inspect_err(|_| {
         // An incomplete snapshot is useless, and the full disk needs the space.

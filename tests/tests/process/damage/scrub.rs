@@ -76,8 +76,9 @@ fn the_scrub_replaces_damaged_and_missing_snapshots() {
         snapshots.remove(0)
     });
     repair(|server| {
-        files(server, "snap").iter().for_each(|it| fs::remove_file(it).unwrap());
-        server.data().join("raft/snapshots")
+        let folder = server.data().join("raft/snapshots");
+        fs::remove_dir_all(&folder).unwrap();
+        folder
     });
 }
 

@@ -29,11 +29,12 @@ pub(crate) struct Damage {
 pub fn set_aside(dir: &Path, snapshots: &[PathBuf], segments: &[PathBuf]) {
     // On a full disk, the repair matters more than the copies.
     let folder = empty_folder(dir).unwrap_or_else(|_| dir.join(DAMAGED));
-    for path in snapshots.iter().chain(segments) {
-        _ = fs::hard_link(path, folder.join(path.file_name().unwrap_or_default()));
+    let kept = |path: &Path| folder.join(path.file_name().unwrap_or_default());
+    for path in segments {
+        _ = fs::hard_link(path, kept(path));
     }
     for path in snapshots {
-        _ = fs::remove_file(path);
+        _ = fs::rename(path, kept(path)).or_else(|_| fs::remove_file(path));
     }
 }
 

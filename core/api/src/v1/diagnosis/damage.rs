@@ -46,10 +46,9 @@ impl Journal {
                           a backup.";
             return Some(Critical.finding(KIND, node, problem, advice));
         }
-        let problem = format!(
-            "The disk of {node} has lost data, which the server replaces by itself: {cause}."
-        );
-        let advice = "Check the disk. Damaged files stay in raft/damaged in its data directory, until you delete that.";
+        let problem = format!("The disk of {node} has lost data: {cause}.");
+        let advice = "Check the disk. The server replaces the data from its memory or from a leader, and keeps what is \
+                      left of the files in raft/damaged in its data directory.";
         (now.since(*at) < REPORTED_FOR).then(|| Warning.finding(KIND, node, problem, advice))
     }
 }

@@ -202,7 +202,7 @@ fn an_invalid_size_of_segments_gives_a_warning_and_the_default() {
         ("{ wal { segment_size_mb = 4 } }", 4, false),
         ("= { wal = { segment_size_mb = 1024 } }", 1024, false),
         (r#"{ backend = "wal" }"#, 8, false),
-        ("= 7", 64, false),
+        ("= 7", 8, false),
         ("{ wal { segment_size_mb = 0 } }", 8, true),
         (r#"{ wal { segment_size_mb = "big" } }"#, 8, true),
     ] {

@@ -226,7 +226,7 @@ impl Server {
             }
             // Servers with torn tails elect no leader until each voter has shown its log, as this request does.
             ServerMessage::Raft(cluster, raft::Message::RequestPreVote { term, last_log })
-                if consensus.has_lost_log() && last_log != LogId::default() && !bug!(I35) =>
+                if consensus.has_lost_log() && last_log != LogId::default() =>
             {
                 let (term, last_log) = (term.next(), LogId::default());
                 let shown = raft::Message::RequestPreVote { term, last_log };

@@ -49,6 +49,20 @@ pub(crate) fn bypass_page_cache(file: &File) {
     }
 }
 
+/// Reads all pages of a mapping. A later access to one that the disk cannot read would end the process with a signal.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(crate) fn load_mapping(map: &memmap2::Mmap) -> std::io::Result<()> {
+    #[cfg(target_os = "linux")]
+    if IS_LINUX && let Err(error) = map.advise(memmap2::Advice::PopulateRead) {
+        use rustix::io::Errno;
+        // Kernels before 5.14 refuse the advice, with another error.
+        if Errno::from_io_error(&error) == Some(Errno::FAULT) {
+            return Err(Errno::IO.into());
+        }
+    }
+    Ok(())
+}
+
 /// On a busy processor, this thread then gets about a tenth of the time of another one. On macOS, the call would affect
 /// the whole process.
 pub(crate) fn lower_thread_priority() {

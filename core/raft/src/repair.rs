@@ -67,10 +67,15 @@ impl Node {
         let is_covered = |id: &ServerId| {
             repair.logs.get(id).is_some_and(|(term, end)| repair.term < *term && *end <= last_log)
         };
-        if last_log < repair.lost && !self.is_recovering() && !bug!(I33) {
+        if last_log < self.known_loss(repair) {
             return false;
         }
         end_of(repair.term) <= last_log || self.other_voters().iter().all(is_covered)
+    }
+
+    /// The entry that each leader must have. A recovery gives it up.
+    fn known_loss(&self, repair: &Repair) -> LogId {
+        if self.is_recovering() || bug!(I33) { LogId::default() } else { repair.lost }
     }
 
     /// The end of the log in requests for votes. No log has more entries of a term than that of its leader.

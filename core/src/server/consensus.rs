@@ -431,7 +431,7 @@ impl Consensus {
 
     /// Whether the log of this server was damaged, and no leader has admitted it since.
     pub(crate) fn has_lost_log(&self) -> bool {
-        self.had_damaged_log && self.cluster().is_none()
+        self.had_damaged_log && self.cluster().is_none() && !bug!(I35)
     }
 
     /// The cluster that this server belongs to. `None` until it bootstraps one or is admitted.

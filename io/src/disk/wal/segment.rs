@@ -6,8 +6,8 @@ use std::io;
 
 use bytes::Bytes;
 use memmap2::{Advice, Mmap};
-#[cfg(target_os = "linux")]
-use rustix::io::Errno;
+
+use crate::platform;
 
 /// Maps `file` into memory and returns its content. Dropping the last slice of it removes the mapping.
 ///
@@ -24,13 +24,6 @@ pub(super) fn map(file: &File) -> io::Result<Bytes> {
     let map = unsafe { Mmap::map(file)? };
     // Ignore an error: the advice only makes reading faster.
     _ = map.advise(Advice::Sequential);
-    // A later access to a page that the disk cannot read would end the process with a signal.
-    #[cfg(target_os = "linux")]
-    if map
-        .advise(Advice::PopulateRead)
-        .is_err_and(|it| Errno::from_io_error(&it) == Some(Errno::FAULT))
-    {
-        return Err(Errno::IO.into());
-    }
+    platform::load_mapping(&map)?;
     Ok(Bytes::from_owner(map))
 }

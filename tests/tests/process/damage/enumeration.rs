@@ -2,9 +2,8 @@
 //!
 //! With `TRIBUNE_ALL_DAMAGE=1`, that takes about half an hour. Otherwise each kind of file gets some kinds of damage.
 
-use std::process::Command;
-
 use tribune_tests::agent::scratch;
+use tribune_tests::child::clean_command;
 
 use super::*;
 
@@ -57,7 +56,7 @@ impl Trial {
     /// The files of the victim, relative to its data directory.
     fn files(&self) -> Vec<PathBuf> {
         let root = self.copies.join(self.victim.to_string());
-        let mut find = Command::new("find");
+        let mut find = clean_command("find");
         let listed = find.arg(root).args(["-type", "f", "-size", "+0", "-printf", "%P\n"]).output();
         let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
         let mut files = Vec::from_iter(listed.lines().map(PathBuf::from));
@@ -137,7 +136,7 @@ impl Trial {
 }
 
 fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    assert!(clean_command("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 #[test]

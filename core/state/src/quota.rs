@@ -82,11 +82,11 @@ impl Quota {
         }
         let (room, len) = (self.room(state, max), entry.commands.len());
         let growth = if let Some((backup, parts)) = restored(state, entry) {
-            trim::for_restore(state, max, entry, (backup, &parts))?.saturating_sub(state.size())
+            trim::for_restore(state, max, entry, backup, &parts)?.saturating_sub(state.size())
         } else if entry.commands.iter().all(|it| is_exempt(state, it)) {
             self.admit_exempt(state, max, entry)
         } else {
-            self.admit_growth(state, (room, max), entry)?
+            self.admit_growth(state, room, max, entry)?
         };
         if len < entry.commands.len() {
             self.last_trim = at;
@@ -119,7 +119,8 @@ impl Quota {
     fn admit_growth(
         &self,
         state: &Snapshot,
-        (room, max): (usize, usize),
+        room: usize,
+        max: usize,
         entry: &mut Entry,
     ) -> Result<usize, Refusal> {
         // Until such a change is applied, any key may differ from the version that a rollback gives it.

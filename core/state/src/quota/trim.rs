@@ -14,7 +14,8 @@ pub(super) fn for_restore(
     state: &Snapshot,
     max: usize,
     entry: &mut Entry,
-    (backup, parts): (&Snapshot, &[Part]),
+    backup: &Snapshot,
+    parts: &[Part],
 ) -> Result<usize, Refusal> {
     let rows = size_of_rows(state, backup, parts);
     if max.saturating_add(SLACK_MIN.max(max / 4)).max(state.size()) < rows {
@@ -30,7 +31,7 @@ pub(super) fn for_restore(
     if size <= state.size() {
         return Ok(size);
     }
-    Ok(trim(state, max, entry, &state.kv_history.rules(), (rows, &versions)))
+    Ok(trim(state, max, entry, &state.kv_history.rules(), rows, &versions))
 }
 
 /// Makes room for an entry that only deletes or releases, and returns the size of the state after it. Only the rules
@@ -43,7 +44,7 @@ pub(super) fn for_deletion(state: &Snapshot, max: usize, entry: &mut Entry) -> u
     let deleted = changes.iter().filter_map(|[old, new]| old.filter(|_| new.is_none()));
     let deleted: usize = deleted.map(|it| size::of_key(it.key(), it.value())).sum();
     let versions = history.sizes_by_rank(history, changes, entry.author.as_deref(), &rules);
-    trim(state, max, entry, &rules, (state.size() - history.size() - deleted, &versions))
+    trim(state, max, entry, &rules, state.size() - history.size() - deleted, &versions)
 }
 
 /// The size up to which a state keeps all its versions.
@@ -89,7 +90,8 @@ fn trim(
     max: usize,
     entry: &mut Entry,
     rules: &[Rule],
-    (rows, versions): (usize, &[usize]),
+    rows: usize,
+    versions: &[usize],
 ) -> usize {
     let mut size = rows + versions.iter().sum::<usize>();
     let mut kept = versions.len() - 1;

@@ -85,10 +85,10 @@ fn report_role(role: Role, term: Term, leader: Option<ServerId>) {
         (Role::Leader, _) => info!(target: TARGET, %term, "cluster leadership acquired"),
         (Role::Candidate, _) => info!(target: TARGET, %term, "election started"),
         (Role::Follower, Some(leader)) => {
-            info!(target: TARGET, %term, %leader, "this server follows the leader")
+            info!(target: TARGET, %term, %leader, "this server follows the leader");
         }
         (Role::Follower, None) => {
-            info!(target: TARGET, %term, "no leader is known: an election follows")
+            info!(target: TARGET, %term, "no leader is known: an election follows");
         }
     }
 }

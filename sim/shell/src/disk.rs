@@ -51,8 +51,8 @@ pub struct Disk {
     witnessed: LogId,
     /// Whether the log and the snapshots were damaged, and nothing has been written since.
     is_replaced: bool,
-    /// Whether the newest snapshot cannot be sent.
-    pub is_snapshot_unreadable: bool,
+    /// How many snapshots cannot be sent: the newest one, and those that follow it.
+    pub unreadable_snapshots: u8,
     /// The number of flushes so far, from which their latencies are drawn.
     pub flushes: u64,
     /// The disk confirms no flush before this time.
@@ -298,7 +298,7 @@ impl Disk {
 
     /// Saves a durable snapshot, unless there is a newer one.
     pub fn save(&mut self, meta: SnapshotMeta, bytes: Bytes) {
-        self.is_snapshot_unreadable = false;
+        self.unreadable_snapshots = self.unreadable_snapshots.saturating_sub(1);
         if self.covered() < meta.last.index {
             self.snapshots.push(Saved { meta, bytes });
             if SNAPSHOTS_MAX < self.snapshots.len() {
@@ -310,7 +310,7 @@ impl Disk {
     /// Returns a chunk of the snapshot `last`, and whether it is the last one.
     pub fn read(&self, last: LogId, offset: u64, len: u64) -> Option<(Bytes, bool)> {
         let saved = self.snapshots.iter().find(|it| it.meta.last == last)?;
-        if self.is_snapshot_unreadable && last.index == self.covered() {
+        if self.unreadable_snapshots != 0 && last.index == self.covered() {
             return None;
         }
         let end = saved.bytes.len() as u64;

@@ -27,7 +27,8 @@ impl Datacenter {
     pub(super) fn damage_snapshot(&mut self) -> Checked {
         self.end_writes(1)?;
         let leader = self.await_leader()?;
-        self.network.machines[leader].disk.is_snapshot_unreadable = true;
+        // The leader takes a new one for a server that it has removed.
+        self.network.machines[leader].disk.unreadable_snapshots = 2;
         let victim = self.shuffled_servers().into_iter().find(|it| *it != leader).unwrap_or(leader);
         self.network.crash(victim);
         self.network.machines[victim].disk.lose_log();

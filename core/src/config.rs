@@ -17,6 +17,7 @@ use tribune_state::Autopilot;
 use crate::formats::Formats;
 use crate::membership::server_tags::ORDERS_WRITES_TAG;
 use crate::rpc::Request;
+use crate::setting_tags;
 
 /// The configuration of an agent. Only the security settings in `context` change while the agent runs.
 #[derive(Clone, Debug)]
@@ -200,6 +201,7 @@ impl Config {
         ];
         tags.extend(formats.tags().map(|(name, it)| (name, it.to_string())));
         tags.extend(self.acl_tag().map(|it| (MODE_TAG, it.to_owned())));
+        tags.extend(setting_tags::of(&self.context));
         if let Some(wan) = &self.wan {
             tags.push(("wan_join_port", wan.port.to_string()));
             if wan.address != self.ip() {

@@ -80,6 +80,7 @@ pub mod request;
 pub mod rpc;
 pub mod security;
 mod server;
+mod setting_tags;
 #[doc(hidden)]
 pub mod shell;
 mod stats;

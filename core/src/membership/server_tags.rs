@@ -8,6 +8,7 @@ use tribune_gossip::Member;
 use tribune_state::Format;
 
 use super::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
+use crate::setting_tags::SettingTags;
 
 /// What a server announces in its member tags.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -50,6 +51,8 @@ pub(crate) struct ServerTags {
     pub(crate) read_replica: bool,
     /// Whether it reads the arrival in the mark of a write, and passes it on.
     pub(crate) orders_writes: bool,
+    /// The settings that it would store as the leader.
+    pub(crate) settings: SettingTags,
 }
 
 impl ServerTags {
@@ -82,6 +85,7 @@ impl ServerTags {
             lagging: tag(LAGGING_TAG).is_some(),
             read_replica: tag(READ_REPLICA_TAG).is_some(),
             orders_writes: tag(ORDERS_WRITES_TAG).is_some(),
+            settings: SettingTags::read(tag),
         })
     }
 }

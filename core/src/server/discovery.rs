@@ -22,6 +22,7 @@ use crate::membership::server_tags::{
 use crate::membership::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
 use crate::membership::{Membership, ServerTags};
 use crate::rpc::directory::KnownServer;
+use crate::setting_tags;
 
 /// How a server finds the others, and what it announces to them.
 #[derive(Debug)]
@@ -56,6 +57,7 @@ struct Announced {
     repairs: bool,
     origin: Option<ClusterId>,
     acl: Option<&'static str>,
+    acl_default: Option<&'static str>,
     condition: Condition,
     unsettled_vote: bool,
     cluster: Option<ClusterId>,
@@ -153,6 +155,7 @@ impl Discovery {
             repairs,
             origin,
             acl,
+            acl_default: setting_tags::acl_default(cx.acl()),
             condition,
             unsettled_vote,
             cluster,

@@ -8,6 +8,7 @@ mod expiry;
 mod health;
 mod kv_replication;
 mod orphans;
+mod settings;
 mod source;
 mod tombstone;
 
@@ -22,10 +23,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
-use tribune_state::{
-    Autopilot as Settings, Entry, Format, Permit, autopilot as settings, history, kv_history,
-    mass_failure, mesh,
-};
+use tribune_state::{Entry, Format, Permit};
 
 use self::configuration::ServerChanges;
 pub(super) use self::configuration::stop_if_replaced;
@@ -49,6 +47,7 @@ use catalog::CatalogSync;
 use expiry::Expiry;
 use health::Health;
 use kv_replication::KvReplication;
+use settings::StoredSettings;
 use tombstone::Tombstones;
 
 /// The duties of an established leader.
@@ -64,8 +63,7 @@ pub(crate) struct Leadership {
     replication: KvReplication,
     /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
-    /// The settings that this leader has not yet been able to propose.
-    settings: Vec<Entry>,
+    settings: StoredSettings,
 }
 
 /// The components that the duties use.
@@ -148,7 +146,7 @@ impl Leadership {
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
             leaving: BTreeMap::new(),
-            settings: Vec::new(),
+            settings: StoredSettings::new(now),
         }
     }
 
@@ -156,33 +154,7 @@ impl Leadership {
     pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
         self.acl.configure(leader);
         self.catalog.begin(leader);
-        let (config, state) = (leader.cx.config(), leader.replica.view());
-        let context = &config.context;
-        if context.mass_failure != state.mass_failure_settings() {
-            self.settings.push(mass_failure::Command::Configure(context.mass_failure).into());
-        }
-        for entry in context.config_entries.clone() {
-            let command = mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) };
-            self.settings.push(command.into());
-        }
-        if state.all().autopilot().1.is_none() && config.autopilot != Settings::default() {
-            let (settings, cas) = (config.autopilot.clone(), Some(Index(0)));
-            self.settings.push(settings::Command::Set { settings, cas }.into());
-        }
-        let (node, term) = (config.name.clone(), leader.consensus.raft().term());
-        let health_max = context.health_history_max;
-        self.settings.push(history::Command::Lead { node, term, health_max }.into());
-        if let Some(rules) = context.kv_history.clone() {
-            self.settings.push(kv_history::Command::Configure(rules).into());
-        }
-        self.propose_settings(leader);
-    }
-
-    /// A setting waits while too many entries are uncommitted, or until all servers support its format.
-    fn propose_settings(&mut self, leader: &mut LeaderContext<'_>) {
-        self.settings.retain(|it| {
-            leader.usable_format() < it.format() || leader.propose(it.clone()).is_err()
-        });
+        self.settings.begin(leader);
     }
 
     /// Executes the duties that are due.
@@ -192,7 +164,8 @@ impl Leadership {
         self.tombstones.handle_timeout(leader);
         if self.autopilot.poll_timeout() <= leader.cx.now() {
             self.run_autopilot(leader);
-            self.propose_settings(leader);
+            let voters = self.settings.review(leader);
+            self.acl.review(leader, &voters);
         }
         self.catalog.handle_timeout(leader);
         self.acl.advance(leader);
@@ -311,9 +284,9 @@ impl Leadership {
         self.replication.status(now)
     }
 
-    /// The replications that are paused.
+    /// The replications that are paused, and the settings in which servers differ.
     pub(super) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
-        self.replication.findings(cx).chain(self.acl.finding(cx))
+        self.replication.findings(cx).chain(self.acl.finding(cx)).chain(self.settings.finding())
     }
 
     /// The health of the servers.

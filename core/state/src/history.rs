@@ -226,6 +226,11 @@ impl table::Table for Table {
 }
 
 impl Snapshot {
+    /// How many changes of health are kept.
+    pub fn health_history_max(&self) -> u32 {
+        self.history.health_max
+    }
+
     /// The newest leaders, by term.
     pub fn leaders(&self) -> impl DoubleEndedIterator<Item = &Leadership> {
         self.history.leaders.values().map(|it| &**it)

@@ -1,5 +1,7 @@
 //! Clusters of several servers: bootstrap, replication, membership changes and recovery.
 
+mod stored_settings;
+
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method;
 use tribune_api::http::Method::Get;

@@ -72,6 +72,7 @@ mod services_show;
 mod sign_on;
 mod stalls;
 mod status;
+mod stored_settings;
 mod tls;
 mod tokens;
 mod traffic;

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use tribune_acl::Access;
 use tribune_api::acl::internal::Changes;
 use tribune_api::acl::{AgentToken, Mode};
 use tribune_api::diagnosis::Finding;
@@ -19,11 +20,14 @@ use tribune_state::acl::{
 use tribune_state::{Entry, Snapshot};
 
 use super::LeaderContext;
+use super::settings::Voters;
 use super::source::Source;
+use crate::config::CLOSED;
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
+use crate::setting_tags::Setting;
 
 /// The state of these duties.
 #[derive(Debug, Default)]
@@ -50,14 +54,7 @@ impl AclDuties {
         if !own.is_on() && !state.has_acl() {
             return;
         }
-        // A leader that lacks the configuration must not open the servers that have it.
-        let default = if own.is_on() { own.default } else { status.settings.default };
-        let settings = Settings {
-            datacenter: context.datacenter.clone(),
-            default,
-            is_enforced: own.mode == Mode::Enforcing,
-            is_secondary: own.primary.is_some(),
-        };
+        let settings = settings(leader, &Voters::of(leader, Duration::ZERO));
         let mut commands = vec![Command::Configure(settings).into()];
         if let Some(initial) = &own.initial_management
             && own.primary.is_none()
@@ -79,6 +76,17 @@ impl AclDuties {
         }
         self.queue.push_back(commands.into());
         self.advance(leader);
+    }
+
+    /// Stores what the voters have come to ask for.
+    pub(super) fn review(&mut self, leader: &LeaderContext<'_>, voters: &Voters) {
+        let state = leader.replica.view();
+        if state.has_acl() && self.queue.is_empty() && self.proposed <= leader.replica.applied() {
+            let (stored, settings) = (&state.acl_status().settings, settings(leader, voters));
+            if (settings.default, settings.is_enforced) != (stored.default, stored.is_enforced) {
+                self.queue.push_back(Command::Configure(settings).into());
+            }
+        }
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
@@ -183,6 +191,25 @@ impl AclDuties {
     /// That the copy is paused, or fails.
     pub(super) fn finding(&self, cx: &Cx) -> Option<Finding> {
         self.source.as_ref().filter(|_| cx.acl().is_on())?.finding(cx)
+    }
+}
+
+/// The settings to store. One voter is enough to deny by default, and it takes all of them to allow again.
+fn settings(leader: &LeaderContext<'_>, voters: &Voters) -> Settings {
+    let (own, state) = (leader.cx.acl(), leader.replica.view());
+    let stored = &state.acl_status().settings;
+    let default = match own.own_default() {
+        _ if voters.any_has(Setting::AclDefault, CLOSED) => Access::Deny,
+        Some(default) if voters.agree_on(Setting::AclDefault) => default,
+        _ if state.has_acl() => stored.default,
+        _ => own.default,
+    };
+    let stays_enforced = stored.is_enforced && !voters.agree_on(Setting::AclMode);
+    Settings {
+        datacenter: leader.cx.config().context.datacenter.clone(),
+        default,
+        is_enforced: own.mode == Mode::Enforcing || stays_enforced,
+        is_secondary: own.primary.is_some(),
     }
 }
 

@@ -98,6 +98,11 @@ impl Snapshot {
         self.kv_history.scope(key).map(|it| &it.rule)
     }
 
+    /// All rules.
+    pub fn kv_history_rules(&self) -> Vec<Rule> {
+        self.kv_history.rules()
+    }
+
     /// Whether any prefix has a history.
     pub fn has_kv_history(&self) -> bool {
         !self.kv_history.scopes.is_empty()

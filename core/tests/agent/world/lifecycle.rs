@@ -13,7 +13,10 @@ use super::{Host, World, plain_start};
 impl World {
     /// Starts an agent from the content of its disk.
     pub fn start(&mut self, name: &str) {
-        let (now, time, config) = (self.now, self.time(), self.config(name));
+        let (now, time, mut config) = (self.now, self.time(), self.config(name));
+        if let Some(change) = self.changes.get(name) {
+            change(std::sync::Arc::make_mut(&mut config.context));
+        }
         let host = self.hosts.get_mut(name).unwrap();
         host.incarnation += 1;
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);

@@ -34,6 +34,8 @@ pub use request::Ticket;
 
 /// Agents, and the messages in flight between them.
 pub struct World {
+    /// By agent, what its next start changes in the usual settings.
+    pub changes: BTreeMap<String, fn(&mut tribune_api::plan::Context)>,
     hosts: BTreeMap<String, Host>,
     pub now: Instant,
     /// Messages in flight: arrival time, destination address, sender.
@@ -146,6 +148,7 @@ impl World {
             tolerated: Vec::new(),
             needs_rejoin: false,
             replication: BTreeMap::new(),
+            changes: BTreeMap::new(),
         };
         for name in world.names() {
             world.start(&name);

@@ -10,6 +10,8 @@ use tribune_base::id::Uuid;
 use super::check::Checker;
 use crate::agent::read_optional;
 
+const DEFAULT_POLICY: [&str; 2] = ["acl.default_policy", "acl_default_policy"];
+
 impl Checker<'_> {
     /// Returns the settings of access control. `primary` is the primary datacenter, if that is another one.
     pub(crate) fn acl(&mut self, primary: Option<String>) -> Settings {
@@ -21,14 +23,7 @@ impl Checker<'_> {
             &[("enforcing", Mode::Enforcing), ("permissive", Mode::Permissive)],
         );
         let defaults = [("allow", Access::Write), ("deny", Access::Deny)];
-        let default = self.choice(
-            &["acl.default_policy", "acl_default_policy"],
-            "default ACL policy",
-            &defaults,
-        );
-        if !is_on && default == Access::Deny {
-            self.warn("acl.default_policy has no effect without acl.enabled = true");
-        }
+        let default = self.choice(&DEFAULT_POLICY, "default ACL policy", &defaults);
         let persists_tokens = self.flag("acl.enable_token_persistence", false);
         let data_dir = settings.some_text("data_dir").map(Path::new);
         let mut tokens: BTreeMap<_, _> = AgentToken::ALL
@@ -45,6 +40,7 @@ impl Checker<'_> {
             is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },
             default,
+            keeps_default: DEFAULT_POLICY.iter().all(|it| settings.some_text(it).is_none()),
             allows_connections: self.choice(
                 &["default_intention_policy"],
                 "default intention policy",
@@ -72,8 +68,30 @@ impl Checker<'_> {
         if !acl.is_explicit && data_dir.is_some_and(|it| it.join(Settings::CLOSED_FILE).exists()) {
             self.warn("access control stays on, although acl.enabled is not set. Set it to true or to false");
             acl.close();
+        } else if !acl.is_explicit && self.flag("server", false) {
+            self.require_acl_switch(&acl);
         }
         acl
+    }
+
+    /// Refuses settings that protect nothing without `acl.enabled`. Client agents take that from the servers.
+    fn require_acl_switch(&mut self, acl: &Settings) {
+        let settings = self.settings;
+        let mut paths = vec!["acl.mode", "acl.tokens.master", "acl_master_token"];
+        let first_token = ["acl.tokens.initial_management_file", "acl.tokens.initial_management"];
+        paths.extend(first_token.into_iter().find(|it| settings.some_text(it).is_some()));
+        if acl.default == Access::Deny {
+            paths.extend(DEFAULT_POLICY);
+        }
+        paths.retain(|it| settings.some_text(it).is_some());
+        let key_list = ["acl.enable_key_list_policy", "acl_enable_key_list_policy"];
+        paths.extend(key_list.into_iter().filter(|it| self.flag(it, false)));
+        for path in paths {
+            let message = format!(
+                "{path} is set, but access control is off. Add acl {{ enabled = true }}, or enabled = false to leave it off"
+            );
+            self.report(path, message);
+        }
     }
 
     fn down_policy(&mut self) -> DownPolicy {

@@ -110,7 +110,7 @@ fn effective(path: &str, value: Option<&str>) -> String {
     let mut config = sources.build(&host).unwrap();
     config.keys.clear();
     config.fixed.clear();
-    config.acl.is_explicit = true;
+    (config.acl.is_explicit, config.acl.keeps_default) = (true, false);
     let (lan, wan) = (tribune_gossip::Config::lan("dc1"), tribune_gossip::Config::wan());
     let lan = config.gossip_lan.applied_to(lan, config.join.reconnect_timeout.take());
     let wan = config.gossip_wan.applied_to(wan, config.join.reconnect_timeout_wan.take());

@@ -17,8 +17,10 @@ pub struct Settings {
     pub mode: Mode,
     /// Whether the configuration says if there is access control. Otherwise a server follows the others.
     pub is_explicit: bool,
-    /// The access where there is no rule. The leader's setting applies to the whole datacenter.
+    /// The access where there is no rule. The leader stores one value for the whole datacenter.
     pub default: Access,
+    /// Whether the configuration lacks `default`, so that the datacenter keeps its value.
+    pub keeps_default: bool,
     /// Whether a connection without an intention is allowed. `None`: `default` decides.
     pub allows_connections: Option<bool>,
     /// What applies while tokens cannot be confirmed.
@@ -128,6 +130,7 @@ impl Default for Settings {
             mode: Mode::Off,
             is_explicit: false,
             default: Access::Write,
+            keeps_default: false,
             allows_connections: None,
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
@@ -163,7 +166,12 @@ impl Settings {
 
     /// Refuses requests unless a rule permits them.
     pub const fn close(&mut self) {
-        (self.mode, self.default) = (Mode::Enforcing, Access::Deny);
+        (self.mode, self.default, self.keeps_default) = (Mode::Enforcing, Access::Deny, false);
+    }
+
+    /// The default policy, if this agent has access control and asks for one.
+    pub fn own_default(&self) -> Option<Access> {
+        (self.is_on() && !self.keeps_default).then_some(self.default)
     }
 
     /// Whether there is access control.

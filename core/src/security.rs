@@ -5,8 +5,10 @@
 //! | [`admission`] | which agent gets a certificate, and with which names |
 //! | [`renewal`] | when and where an agent asks for one |
 //! | [`duty`], [`keys`] | when a server changes its cluster keys, and in which steps |
+//! | [`derived`] | which tokens and gossip keys a rotation replaces |
 
 pub mod admission;
+pub mod derived;
 pub mod duty;
 pub mod enroll;
 pub mod keys;
@@ -15,6 +17,7 @@ pub mod renewal;
 use std::collections::BTreeMap;
 
 use tribune_acl::ClusterKeys;
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::time::WallTime;
 use tribune_state::Snapshot;
 use tribune_state::trust::KeyId;
@@ -47,6 +50,28 @@ pub struct TlsStatus {
     pub verify_incoming: bool,
     /// Whether servers need the certificate of a server.
     pub verify_server_hostname: bool,
+}
+
+impl TlsStatus {
+    /// That TLS is configured, but does not yet keep others out.
+    pub(crate) fn finding(self, node: &str, is_server: bool) -> Option<Finding> {
+        let (problem, key) = if is_server && self.verify_outgoing && !self.verify_incoming {
+            (
+                format!("{node} uses TLS, but still admits agents without a certificate."),
+                "verify_incoming",
+            )
+        } else if (self.verify_incoming || self.verify_outgoing) && !self.verify_server_hostname {
+            (
+                format!("{node} accepts an agent with any certificate as a server."),
+                "verify_server_hostname",
+            )
+        } else {
+            return None;
+        };
+        let advice =
+            format!("Set {key} = true. `tribune operator tls` shows how far each agent is.");
+        Some(Severity::Warning.finding("tls_incomplete", node, problem, &advice))
+    }
 }
 
 impl Security {

@@ -11,7 +11,7 @@ use crate::agent::{Agent, eventually};
 pub struct Founder {
     /// The process.
     pub server: Agent,
-    /// The flags in the line that it has printed.
+    /// The flags `-join-token` and `-retry-join`, as it has printed them.
     pub join: Vec<String>,
     /// The management token.
     pub token: String,
@@ -27,8 +27,11 @@ impl Founder {
     pub fn start_with(flags: &[&str]) -> Self {
         let server = spawn("n1", &[&["-server", "-secure"], flags].concat());
         eventually("the server prints how to join", || server.log().contains("export CONSUL_"));
-        let is_flag = |it: &&str| it.starts_with("-join-token=") || it.starts_with("-retry-join=");
-        let join = server.log().split_whitespace().filter(is_flag).map(str::to_owned).collect();
+        let mut join = vec![format!("-join-token={}", secret(&server, "join.token"))];
+        let log = server.log();
+        join.extend(
+            log.split_whitespace().find(|it| it.starts_with("-retry-join=")).map(str::to_owned),
+        );
         Self { token: secret(&server, "management.token"), server, join }
     }
 

@@ -1,6 +1,7 @@
 """The Envoy in TRIBUNE_ENVOY_BINARY follows endpoints through a client agent of a secure cluster, over TLS."""
 
 import http.client, signal
+import cluster
 from cluster import *
 
 TYPES = "type.googleapis.com/envoy.extensions.filters"
@@ -52,8 +53,8 @@ has_shares(call, {9003: 90, 9002: 10})
 print("after a rotation, Envoy gives up a silent agent, and trusts its new certificate")
 old = read("c1/tls/ca.pem")
 tribune("cluster-key", "rotate")
-eventually("the agent has only the new CA", lambda: "stable" in tribune("cluster-key", "status")
-           and old != read("c1/tls/ca.pem") and read("c1/tls/ca.pem").count("BEGIN") == 1)
+eventually("the agent has only the new CA", lambda: old != read("c1/tls/ca.pem") and read("c1/tls/ca.pem").count("BEGIN") == 1)
+cluster.MANAGEMENT = os.environ["CONSUL_HTTP_TOKEN"] = read("s1/management.token").strip()
 connections = lambda: {it.split()[2] for it in run("ss", "-Htn", "state", "established", "dport", "18000").splitlines()}
 before = connections()
 c1.send_signal(signal.SIGSTOP)

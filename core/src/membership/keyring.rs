@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
+use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys, Pools};
 use tribune_base::time::{Duration, Instant};
 use tribune_base::{cbor, json};
 use tribune_gossip::{Pool, Query, QueryId, QueryOptions, Status};
@@ -347,9 +347,14 @@ impl Membership {
         call: KeyringCall,
     ) {
         let own = cx.config().datacenter.clone();
-        let others = if call.local_only { Vec::new() } else { self.other_datacenters(&own) };
-        let wan = self.wan.as_mut().filter(|_| !call.local_only);
-        let mut pools: Vec<_> = wan.into_iter().chain([&mut self.lan]).collect();
+        let others =
+            if call.pools == Pools::All { self.other_datacenters(&own) } else { Vec::new() };
+        let wan = self.wan.as_mut().filter(|_| call.pools != Pools::Lan);
+        let lan = Some(&mut self.lan).filter(|_| call.pools != Pools::Wan);
+        let mut pools: Vec<_> = wan.into_iter().chain(lan).collect();
+        if pools.is_empty() {
+            return cx.reply(id, call.answer(&[]));
+        }
         let keys_of = |datacenter: &str| PoolKeys {
             datacenter: datacenter.to_owned(),
             ..PoolKeys::default()
@@ -392,7 +397,7 @@ impl Membership {
             return;
         }
         let id = self.keyring_requests.next_id();
-        let call = KeyringCall { operation, relays: 0, local_only: true, pretty: false };
+        let call = KeyringCall { operation, relays: 0, pools: Pools::Lan, pretty: false };
         self.lan.query_keyring(cx.now(), state, id, &call, &cx.config().datacenter);
         self.keyring_requests.requests.insert(id, KeyringRequest::Remote(query));
     }

@@ -6,10 +6,13 @@ use std::net::SocketAddr;
 
 use tribune_acl::{Caller, ClusterKey, ClusterKeys};
 use tribune_api::error::Error;
+use tribune_api::keyring::KeyringCall;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::trust::{Command, KeyId, Stage};
 use tribune_state::{Entry, Snapshot, acl};
 
+use super::derived::{Derived, Rotation, rotated_token};
 use super::duty::{KeyStep, ServerKeys, is_renewal_due, retry_pause};
 use super::enroll::{Node, commit, committed};
 use crate::{Call, Reply, View};
@@ -48,6 +51,10 @@ pub struct Stored<'a> {
     pub ids: &'a [KeyId],
     /// The version that the server has announced.
     pub version: u64,
+    /// What follows from the keys, in the same order. Empty unless the cluster is secure.
+    pub derived: &'a [Derived],
+    /// The keys that encrypt the LAN pool and the WAN pool, each list with the primary key first.
+    pub keyrings: &'a [Vec<Secret>; 2],
 }
 
 /// What the shell does next. Then it asks for another task.
@@ -64,6 +71,8 @@ pub enum KeyTask {
     Announce(u64, Stage),
     /// Make these keys durable, and use them. Report an error to [`Keeper::on_failure`].
     Store(ClusterKeys),
+    /// Make this management token durable. Report an error to [`Keeper::on_failure`].
+    SaveToken(Secret),
     /// Submit the call, and pass its result to [`Keeper::on_reply`].
     Submit(Call),
 }
@@ -79,6 +88,13 @@ enum Work {
     },
     /// Encrypt the secrets that these keys open with the first stored key.
     Reseal(ClusterKeys),
+    /// Change the gossip keys of all members. `tries` counts the failures.
+    Gossip {
+        call: KeyringCall,
+        tries: u32,
+    },
+    /// Fail if this server still has one of these gossip keys.
+    ExpectGone([Secret; 2]),
     /// The server has committed its confirmation.
     Confirmed(WallTime),
     /// The end of a step.
@@ -146,6 +162,17 @@ impl Keeper {
                         self.work.push_front(Work::commit(entry));
                     }
                 }
+                Some(Work::Gossip { call, tries }) => {
+                    self.work.push_front(Work::Gossip { call: call.clone(), tries });
+                    return KeyTask::Submit(Call::Keyring(call));
+                }
+                Some(Work::ExpectGone(old)) => {
+                    if stored.keyrings.iter().zip(&old).any(|(keys, old)| keys.contains(old)) {
+                        self.on_failure(
+                            "the rotation waits: this server cannot replace its gossip keys",
+                        );
+                    }
+                }
                 Some(Work::Confirmed(at)) => self.confirmed_at = Some(at),
                 Some(Work::Succeeded) => self.failures = 0,
                 Some(Work::Forget) => self.former = None,
@@ -158,6 +185,24 @@ impl Keeper {
         if let Some(Work::Adopt { known, .. }) = self.work.front_mut() {
             if let Ok(Reply::ClusterKeys(keys)) = reply {
                 known.extend(keys);
+            }
+        } else if let Some(Work::Gossip { tries, .. }) = self.work.front_mut() {
+            *tries += 1;
+            let failure = match reply {
+                Ok(Reply::Answer(it)) if it.response.status != 200 => {
+                    Some(String::from_utf8_lossy(&it.response.body).into_owned())
+                }
+                Ok(_) => None,
+                Err(error) => Some(error.to_string()),
+            };
+            // A holder of the old key can invent members that never answer. Real ones fetch the keys later.
+            if failure.is_none() || GOSSIP_TRIES <= *tries {
+                self.work.pop_front();
+                if let Some(failure) = failure {
+                    let text =
+                        format!("some members have missed a change of the gossip keys: {failure}");
+                    self.work.push_front(KeyTask::Warn(text).into());
+                }
             }
         } else if let Err(error) = committed(reply) {
             self.on_failure(&format!("certificate authority: {error}"));
@@ -240,18 +285,43 @@ impl Keeper {
                     ClusterKeys(stored.keys.0.iter().take(1).cloned().chain([new]).collect());
                 self.work.extend([KeyTask::Store(both).into(), set(keys)]);
             }
-            Some(KeyStep::Reseal(keys)) => {
-                let reseal = Work::Reseal(stored.keys.clone());
-                self.work.extend([KeyTask::Sleep(SETTLE).into(), reseal, set(keys)]);
+            Some(KeyStep::Reseal(keys)) => self.plan_end(stored, view, set(keys)),
+            Some(KeyStep::Commit(keys)) => {
+                if let (Stage::Switching, [old, new]) = (keys.stage, stored.derived) {
+                    let create = Rotation { old, new }.create_token(view);
+                    self.work.extend(create.map(|it| Work::commit(it.into())));
+                }
+                self.work.push_back(set(keys));
             }
-            Some(KeyStep::Commit(keys)) => self.work.push_back(set(keys)),
             Some(KeyStep::Confirm(version)) => {
+                let token = stored.derived.first().map(|it| &it.token);
+                let token = token.filter(|it| Some(it.digest()) == rotated_token(&view.snapshot));
+                self.work.extend(token.map(|it| KeyTask::SaveToken(it.clone()).into()));
                 let confirm = Work::commit(Command::Confirm(self.node.holder(version)).into());
                 self.work.extend([confirm, Work::Confirmed(wall)]);
             }
         }
         self.work.push_back(Work::Succeeded);
         None
+    }
+
+    /// Plans the last step of a rotation, after which nothing depends on the old key. `end` commits that.
+    fn plan_end(&mut self, stored: Stored<'_>, view: &View, end: Work) {
+        let mut delete = None;
+        if let [new, old] = stored.derived {
+            let rotation = Rotation { old, new };
+            if let Some(create) = rotation.create_token(view) {
+                // A leader of an earlier release has begun this stage.
+                return self.work.push_back(Work::commit(create.into()));
+            }
+            let calls = rotation.gossip_calls(stored.keyrings).into_iter();
+            self.work.extend(calls.map(|call| Work::Gossip { call, tries: 0 }));
+            self.work.push_back(Work::ExpectGone(old.gossip.clone()));
+            delete = rotation.delete_token(&view.snapshot);
+        }
+        self.work.extend([KeyTask::Sleep(SETTLE).into(), Work::Reseal(stored.keys.clone())]);
+        self.work.extend(delete.map(|it| Work::commit(it.into())));
+        self.work.push_back(end);
     }
 }
 
@@ -294,6 +364,9 @@ const SETTLE: Duration = Duration::from_secs(1);
 
 /// How long a server remembers a former key. A write waits for at most half of this time.
 const FORMER_MIN: Duration = Duration::from_mins(1);
+
+/// How often a rotation asks the members for one change of their gossip keys.
+const GOSSIP_TRIES: u32 = 2;
 
 /// The number of secrets in one log entry.
 const RESEALED_MAX: usize = 1_000;

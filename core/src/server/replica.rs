@@ -16,6 +16,7 @@ use tribune_state::{
 
 use crate::cx::Cx;
 use crate::rpc::{RpcError, SyncCaller};
+use crate::security::derived::rotated_token;
 
 /// The state after the applied log entries.
 #[derive(Debug)]
@@ -76,7 +77,8 @@ impl Replica {
         let caller =
             if token.is_some() { self.caller(cx, token) } else { Some(Caller::UNRESTRICTED) };
         let permit = Permit::new(entry, &caller.ok_or(RpcError::Denied)?.permissions, self.view());
-        let own_token = cx.acl().initial_management.as_ref().map(|it| it.digest);
+        let initial = cx.acl().initial_management.as_ref().map(|it| it.digest);
+        let own_token = rotated_token(self.view()).or(initial);
         Ok(permit.map_err(|_| RpcError::Denied)?.completed(self.view(), own_token, cx.wall()))
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum JoinToken {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterKey {
-    /// Replace the cluster key and all certificates that depend on it. This deletes all join tokens
+    /// Replace the cluster key, and the certificates, gossip keys and management token that follow from it. This deletes all join tokens
     Rotate(Plain),
     /// Show how far a rotation is, and the nodes that it waits for
     Status(Show),
@@ -157,6 +157,9 @@ impl ClusterKey {
             .and_then(Reply::ok)
             .map_err(failed)?;
         terminal.line("The rotation has begun. `tribune cluster-key status` shows its progress.");
+        if keys.secure {
+            terminal.line(NEW_TOKEN);
+        }
         Ok(())
     }
 }
@@ -180,7 +183,13 @@ impl Show {
 
     fn cluster_key(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let Keys { version, stage, authorities, mut nodes, .. } =
-            keys(&self.plain.connect(terminal)?)?;
+            keys(&self.plain.connect(terminal)?).map_err(|error| {
+                if error.contains("ACL not found") {
+                    format!("{error}\nA rotation may have ended. {NEW_TOKEN}")
+                } else {
+                    error
+                }
+            })?;
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         let state = |it: &Row| match it {
             Row { evicted: true, .. } => "evicted",
@@ -270,6 +279,9 @@ fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {
     let tokens = client.get("/v1/operator/join-tokens", &[]).and_then(Reply::json);
     tokens.map_err(|error| format!("Error listing join tokens: {error}"))
 }
+
+const NEW_TOKEN: &str =
+    "It replaces the first management token: the new one is in management.token on each server.";
 
 const AFTER_EVICTION: &str = "The machine still knows these secrets:
   * its join token: see `tribune join-token list` and `delete`

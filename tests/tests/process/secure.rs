@@ -2,6 +2,7 @@
 
 mod disaster;
 mod outage;
+mod rotation;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -117,7 +118,8 @@ fn the_cluster_key_is_replaced_without_a_failed_request_or_a_lost_secret() {
     let second = spawn("n2", &["-server", "-join-token", invited.trim(), &founder.join[1]]);
     let client = founder.join_client("c1");
     founder.wait_for(&second);
-    let path = |path: &str| format!("/v1/{path}?token={}", founder.token);
+    let own = founder.new_token(r#"acl = "write" key_prefix "" { policy = "write" }"#);
+    let path = |path: &str| format!("/v1/{path}?token={own}");
     let created: serde_json::Value =
         serde_json::from_slice(&second.put(&path("acl/token"), "{}").body).unwrap();
 

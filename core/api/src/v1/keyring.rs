@@ -18,10 +18,21 @@ pub struct KeyringCall {
     pub operation: KeyringOperation,
     /// How many other members relay each response, up to 5.
     pub relays: usize,
-    /// Ask only the pool of this datacenter.
-    pub local_only: bool,
+    /// Whose members are asked.
+    pub pools: Pools,
     /// Whether the client wants indented JSON.
     pub pretty: bool,
+}
+
+/// The pools that a request is for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Pools {
+    /// The WAN pool, and those of all datacenters.
+    All,
+    /// The pool of this datacenter.
+    Lan,
+    /// The WAN pool.
+    Wan,
 }
 
 /// An operation of a member on its keys. Keys are in base64, as the client sent them.
@@ -205,7 +216,8 @@ fn plan(
         ));
     }
     let pretty = ask.pretty();
-    Ok(Plan::Pool(PoolCall::Keyring(KeyringCall { operation, relays, local_only, pretty })))
+    let pools = if local_only { Pools::Lan } else { Pools::All };
+    Ok(Plan::Pool(PoolCall::Keyring(KeyringCall { operation, relays, pools, pretty })))
 }
 
 fn relay_factor(text: &str) -> Result<usize, Error> {
@@ -241,7 +253,7 @@ mod tests {
     use super::*;
 
     fn call(operation: KeyringOperation) -> KeyringCall {
-        KeyringCall { operation, relays: 0, local_only: false, pretty: false }
+        KeyringCall { operation, relays: 0, pools: Pools::All, pretty: false }
     }
 
     fn pool(wan: bool, members: usize, answers: &[(&str, KeyringResult)]) -> PoolKeys {

@@ -1,7 +1,9 @@
 //! Agents that have missed a change of keys, or the renewal of their certificates.
 
+use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::secure::secret;
 
 use super::{ALIVE, FAILED, has_key, has_service, start, status};
 use crate::clocks::fake_clock;
@@ -16,13 +18,24 @@ pub(crate) fn replace_gossip_key(all: &Datacenter) -> String {
     new
 }
 
-/// Rotates the cluster key, and with it the CA. Later servers start with the new key.
+/// Rotates the cluster key, and with it the CA. Later servers start with the new key, and the agents get their
+/// management token back.
 pub(crate) fn rotate_cluster_key(all: &Datacenter) {
     let read = || std::fs::read_to_string(all.servers[0].data().join("cluster.key")).unwrap();
     let first = read();
     all.client.run(&["cluster-key", "rotate"]);
     eventually("the rotation has ended", || !read().contains(first.trim()));
     std::fs::write(all.client.dir().join("key"), read()).unwrap();
+    let admin = all.servers[0].caller().with_token(&secret(&all.servers[0], "management.token"));
+    let token =
+        json!({ "SecretID": all.client.token, "Policies": [{ "Name": "global-management" }] });
+    assert_eq!(
+        admin.call("PUT", "/v1/acl/token", token.to_string().as_bytes()).unwrap().status,
+        200
+    );
+    eventually("the token works again", || {
+        all.agents().all(|it| it.get("/v1/acl/token/self").status == 200)
+    });
 }
 
 /// The keys in the files of both pools.
@@ -83,7 +96,12 @@ fn a_rotation_waits_for_a_new_key_in_its_file() {
         it.add_argument(format!("-hcl=next_cluster_key_file = {:?}", it.dir().join("next.key")));
     });
     for reason in ["no such file", "it has the current one"] {
-        all.client.run(&["cluster-key", "rotate"]);
+        all.client.run(&[
+            "cluster-key",
+            "rotate",
+            "-token",
+            &secret(&all.servers[0], "management.token"),
+        ]);
         let is_warning = |it: &str| it.contains("the rotation waits") && it.contains(reason);
         eventually("the leader warns", || {
             all.servers.iter().any(|it| it.log().lines().any(is_warning))

@@ -11,6 +11,16 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
     let first_key = key(&founder);
     founder.cli("cluster-key rotate", &[]);
     eventually("the old key is gone", || !key(&founder).contains(&first_key));
+    // The backup is to lack the token that the new servers derive.
+    founder.token = secret(&founder.server, "management.token");
+    let derived = founder.server.get(&format!("/v1/acl/token/self?token={}", founder.token)).json();
+    let own = "11111111-2222-4333-8444-555555555555";
+    founder.cli(
+        "acl token create",
+        &["-secret", own, "-policy-name=global-management", "-description=Operators"],
+    );
+    own.clone_into(&mut founder.token);
+    founder.cli("acl token delete", &["-id", derived["AccessorID"].as_str().unwrap()]);
     let web = founder.new_token(r#"service "web" { policy = "write" }"#);
     let registered =
         kept.put(&format!("/v1/agent/service/register?token={web}"), r#"{"Name":"web"}"#);
@@ -37,7 +47,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
         preview.contains("create eviction c2") && !preview.contains("delete acl token"),
         "{preview}"
     );
-    assert!(preview.contains(r#""Initial Management Token""#), "{preview}");
+    assert!(preview.contains(r#""Operators""#), "{preview}");
     let replaced = founder.new_token(r#"acl = "write""#);
     let restored = text(founder.server.cli(&["snapshot", "restore", "-token", &replaced, &backup]));
     assert!(

@@ -6,20 +6,27 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_base::json;
+use tribune_base::secret::Secret;
+use tribune_core::Encryption;
+use tribune_core::security::derived::Derived;
 use tribune_core::security::keys::{
     CHECK_INTERVAL, CLOCK_INTERVAL, Keeper, KeyTask, Stored, renews_own_certificate,
 };
+use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::Material;
 use tribune_io::tls::enroll::EnrollError;
-use tribune_io::tls::issue::{Authority, IssueError, Key, Subject};
+use tribune_io::tls::issue::{
+    Authority, IssueError, Key, Subject, derive_secret, management_token,
+};
 use tribune_io::{clock, entropy};
 use tribune_state::trust::{KeyId, LIFETIME};
 
 use super::Credentials;
 use super::store::{AUTHORITIES, read_keys};
 use crate::agent::Failed;
-use crate::config::Issuance;
+use crate::config::{Issuance, MANAGEMENT_TOKEN};
 
 /// The cluster keys of a server, and their authorities in the same order.
 #[derive(Debug, Default)]
@@ -131,6 +138,7 @@ impl Credentials {
                     });
                 }
                 KeyTask::Store(keys) => result = self.store_keys(keys),
+                KeyTask::SaveToken(token) => result = block_in_place(|| self.save_token(&token)),
                 KeyTask::Submit(call) => keeper.on_reply(agent.submit(call).await),
             }
             if let Err(error) = result {
@@ -139,9 +147,31 @@ impl Credentials {
         }
     }
 
+    /// Writes the file only if that changes it, so that a full disk does not stop the renewal of a certificate.
+    fn save_token(&self, token: &Secret) -> Result<(), Failed> {
+        let (path, text) = (self.store.path(MANAGEMENT_TOKEN), format!("{}\n", token.0));
+        if std::fs::read_to_string(&path).is_ok_and(|it| it == text) {
+            return Ok(());
+        }
+        self.store.write(MANAGEMENT_TOKEN, &text)?;
+        info!(file = %path.display(), "Saved the management token of the new cluster key");
+        Ok(())
+    }
+
     fn next_task(&self, keeper: &mut Keeper, agent: &AgentHandle) -> KeyTask {
         let (view, (authorities, version)) = (Arc::clone(&agent.view()), self.stored_keys());
-        let stored = Stored { keys: &authorities.keys, ids: &authorities.ids, version };
+        let (keys, ids) = (&authorities.keys, &authorities.ids);
+        let mut derived = Vec::new();
+        if self.config.tls.issuance == Issuance::Secure {
+            let datacenter = &self.config.datacenter;
+            derived.extend(keys.0.iter().zip(ids).map(|(key, id)| Derived {
+                id: *id,
+                token: Secret(management_token(key, datacenter).to_string()),
+                gossip: gossip_keys(key, datacenter).map(|it| Secret(json::base64(&it))),
+            }));
+        }
+        let keyrings = &[&self.guards.0, &self.guards.1].map(keys_in_use);
+        let stored = Stored { keys, ids, version, derived: &derived, keyrings };
         let is_slow = keeper.is_resealing();
         let mut draw = || match &self.config.tls.next_cluster_key_file {
             Some(path) => read_keys(path).map(|it| it.0[0].clone()).map_err(|it| it.to_string()),
@@ -150,6 +180,17 @@ impl Credentials {
         let mut next = || keeper.next_with(stored, &view, agent.now(), &mut draw);
         if is_slow { block_in_place(next) } else { next() }
     }
+}
+
+/// The gossip keys of the LAN pool and of the WAN pool that follow from a cluster key.
+pub(super) fn gossip_keys(key: &ClusterKey, datacenter: &str) -> [[u8; 32]; 2] {
+    [derive_secret(key, &format!("LAN {datacenter}")), derive_secret(key, "WAN")]
+}
+
+/// The keys of a pool. One that sends in the clear has none in use, and cannot pass on a new one.
+fn keys_in_use(guard: &Guard) -> Vec<Secret> {
+    let keyring = guard.keyring().filter(|_| guard.encryption() == Encryption::On);
+    keyring.iter().flat_map(|it| it.keys()).map(|it| Secret(it.to_base64())).collect()
 }
 
 impl From<EnrollError> for Failed {

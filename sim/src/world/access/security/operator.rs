@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_acl::Caller;
 use tribune_api::http::Response;
-use tribune_api::keyring::{KeyringCall, KeyringOperation};
+use tribune_api::keyring::{KeyringCall, KeyringOperation, Pools};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
@@ -309,7 +309,7 @@ impl World {
         self.note(Place::Host(n), "command", 1, || {
             format!("{operation:?} for {} members", alive.len())
         });
-        let call = KeyringCall { operation, relays: 0, local_only: true, pretty: false };
+        let call = KeyringCall { operation, relays: 0, pools: Pools::Lan, pretty: false };
         self.submit_then(n, Call::Keyring(call), move |world, reply| {
             let succeeded = reply.is_ok_and(|it| Response::from(Answer::from(it)).status == 200);
             world.count_if(succeeded && position == 2, Operation::ReplaceGossipKey);

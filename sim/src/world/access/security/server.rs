@@ -54,8 +54,13 @@ impl World {
     fn keep(&mut self, n: usize, mut keeper: Keeper) {
         let (view, serial) = (self.hosts[n].view(), self.next_serial());
         let shell = &self.shells()[n];
-        let stored =
-            Stored { keys: &shell.cluster_keys, ids: &shell.trusted, version: shell.version };
+        let stored = Stored {
+            keys: &shell.cluster_keys,
+            ids: &shell.trusted,
+            version: shell.version,
+            derived: &[],
+            keyrings: &[Vec::new(), Vec::new()],
+        };
         let mut draw = || ClusterKey(Digest::of(&[&serial.to_le_bytes()]).0);
         let mut delay = Duration::ZERO;
         match keeper.next(stored, &view, self.instant(n), &mut draw) {
@@ -76,6 +81,7 @@ impl World {
                 self.shell(n).version = version;
                 self.report_security(n);
             }
+            KeyTask::SaveToken(_) => unreachable!("no secret of this model is derived"),
             KeyTask::Store(keys) => {
                 self.use_keys(n, keys);
                 delay = self.plan.knobs.disk_max;

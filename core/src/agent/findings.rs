@@ -1,7 +1,8 @@
 //! The numbers of the agent, and the problems that only its components know.
 
+use tribune_api::acl::Mode;
 use tribune_api::agent::Stats;
-use tribune_api::diagnosis::{self, Finding};
+use tribune_api::diagnosis::{self, Finding, Severity};
 
 use super::Agent;
 use crate::reply::Reply;
@@ -12,6 +13,7 @@ impl Agent {
     pub(super) fn stats(&mut self) -> Reply {
         let mut findings = self.refusals();
         findings.extend(self.cache_finding());
+        findings.extend(self.incomplete_protections());
         let Self { cx, membership, local, server, news, .. } = self;
         findings.extend(self.home.findings(cx, membership));
         findings.extend(self.copies.finding(cx.now()));
@@ -35,6 +37,17 @@ impl Agent {
             .engine_error()
             .map(|it| diagnosis::engine_unreachable(&self.cx.config().name, it));
         self.refusals().into_iter().chain(engine).collect()
+    }
+
+    /// The steps of a change to TLS or to access control at which no agent should stay.
+    fn incomplete_protections(&self) -> impl Iterator<Item = Finding> {
+        let (node, is_server) = (&self.cx.config().name, self.server.is_some());
+        let permissive = (is_server && self.cx.acl().mode == Mode::Permissive).then(|| {
+            let problem = format!("{node} and its client agents refuse no request, because acl.mode is \"permissive\".");
+            let advice = "When the clients have their tokens, remove acl.mode and reload.";
+            Severity::Warning.finding("acl_permissive", node, problem, advice)
+        });
+        permissive.into_iter().chain(self.cx.security().tls.finding(node, is_server))
     }
 
     fn refusals(&self) -> Vec<Finding> {

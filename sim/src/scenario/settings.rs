@@ -73,7 +73,10 @@ impl Settings {
     }
 
     fn build(&self, machine: usize, fragments: &[Value]) -> Result<Config, BuildError> {
-        let tokens = json!({ "initial_management": TOKEN, "agent": TOKEN, "dns": TOKEN, "replication": TOKEN });
+        let mut tokens = json!({ "agent": TOKEN, "dns": TOKEN, "replication": TOKEN });
+        if self.is_secure || fragments.iter().any(|it| !it["acl"]["enabled"].is_null()) {
+            tokens["initial_management"] = json!(TOKEN);
+        }
         let mut sources = Sources::new(None);
         sources.flags(&json!({ "data_dir": "/nonexistent", "bind_addr": "127.0.0.1", "acl": { "tokens": tokens } }));
         if self.is_secure {

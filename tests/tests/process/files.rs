@@ -57,14 +57,12 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
         r#"{"service": {"name": "c"}, "service": {"name": "d"}}"#,
     )
     .unwrap();
-    fs::write(agent.dir().join("e.JSON"), r#"{"service": {"name": "e"}}"#).unwrap();
     agent.add_argument(format!("-config-dir={}", agent.dir().display()));
     agent.spawn();
     agent.wait_until_ready();
     assert_eq!(agent.get("/v1/kv/a?token=unknown").status, 403);
     assert_eq!(names(&agent, "/v1/agent/services"), ["a", "b", "c", "d"]);
     assert_eq!(names(&agent, "/v1/agent/checks"), ["service:a:1", "service:a:2", "top"]);
-    agent.expect_log("e.JSON is skipped");
     let meta = &json(&agent, "/v1/agent/self")["Meta"];
     assert_eq!([&meta["a"], &meta["b"]], ["1", "2"]);
     let joins = &json(&agent, "/v1/agent/self")["DebugConfig"]["RetryJoinLAN"];

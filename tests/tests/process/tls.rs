@@ -15,7 +15,7 @@ fn pem(name: &str) -> String {
 }
 
 /// The settings for the certificate of a server, with the key of `role`.
-fn files(role: &str) -> String {
+pub(crate) fn files(role: &str) -> String {
     let [ca, cert, key] =
         ["consul-agent-ca", "dc1-server-consul-0", &format!("dc1-{role}-consul-0-key")].map(pem);
     format!("ca_file = {ca:?} cert_file = {cert:?} key_file = {key:?} ")

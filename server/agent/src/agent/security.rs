@@ -106,6 +106,10 @@ impl Credentials {
 
     /// Uses the settings and the files of a configuration. After an error, the previous ones stay in use.
     pub(super) fn configure(&self, config: &Config) -> Result<(), Failed> {
+        if let Some(key) = self.config.protection_needing_restart(config) {
+            let reason = format!("{key} needs a restart. Restart the agent, or undo that change");
+            return Err(Failed::new("protection", reason));
+        }
         let tls = &config.tls;
         let https = if self.config.serves_tls() { &tls.https } else { &Settings::default() };
         let configured = Configured::read(&tls.rpc, https)?;
@@ -199,14 +203,9 @@ impl Credentials {
         Ok(())
     }
 
-    /// Tells the operator what a partial protection leaves open.
+    /// Tells the operator what a gossip key alone leaves open.
     fn warn_of_gaps(&self) {
         let rpc = &self.config.tls.rpc;
-        if (rpc.verify_incoming || rpc.verify_outgoing) && !rpc.verify_server_hostname {
-            error!(
-                "verify_server_hostname is off: an agent with any certificate can act as a server"
-            );
-        }
         if self.config.server
             && !rpc.verify_incoming
             && self.guards.0.encryption() != Encryption::Off

@@ -52,6 +52,14 @@ impl Checker<'_> {
         for block in self.settings.blocks(ENTRIES).unwrap_or_default() {
             match tribune_api::config::parse(block) {
                 Ok(entry) => config_entries.push(entry),
+                Err(error)
+                    if error.status() == 501
+                        && is_intentions(block)
+                        && !self.flag("allow_unguarded", false) =>
+                {
+                    let advice = "The entry would be skipped, with all that it denies. Change it, or accept that with allow_unguarded = true";
+                    self.report(ENTRIES, format!("{ENTRIES}: {error}. {advice}"));
+                }
                 Err(error) if error.status() == 501 => self.warn(format!("{ENTRIES}: {error}")),
                 Err(error) => self.report(ENTRIES, format!("{ENTRIES}: {error}")),
             }
@@ -68,12 +76,11 @@ impl Checker<'_> {
         }
     }
 
-    /// Only warns about a malformed block, which earlier releases accept.
     fn locality(&mut self) -> Option<Locality> {
         match Place::deserialize(self.settings.raw("locality")?) {
             Ok(place) => Locality::new(&place.region, &place.zone),
             Err(error) => {
-                self.warn(format!("locality is ignored: {error}"));
+                self.report("locality", format!("locality: {error}"));
                 None
             }
         }
@@ -124,5 +131,9 @@ impl Checker<'_> {
 }
 
 const ACTION: &str = "mass_failure.action";
+fn is_intentions(entry: &serde_json::Value) -> bool {
+    ["Kind", "kind"].iter().any(|it| entry[*it] == "service-intentions")
+}
+
 const ENTRIES: &str = "config_entries.bootstrap";
 const PERSIST: &str = "cache.persist";

@@ -16,6 +16,7 @@
 
 mod acl;
 mod address;
+mod bypass;
 mod catalog;
 mod check;
 mod containers;

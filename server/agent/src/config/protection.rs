@@ -41,11 +41,15 @@ impl Checker<'_> {
     /// Returns the files of the audit log. There are none if it is disabled.
     pub(crate) fn audit(&mut self) -> Vec<SinkConfig> {
         let (path, mut sinks) = ("audit.sink", Vec::new());
+        let blocks = self.settings.blocks(path).unwrap_or_default();
+        let blocks: Vec<_> = blocks.iter().filter_map(Value::as_object).flatten().collect();
+        if !blocks.is_empty() && !self.settings.is_set("audit.enabled") {
+            let message = "audit.sink is set, but the audit log is off. Add audit { enabled = true }, or enabled = false to leave it off";
+            self.report(path, message);
+        }
         if !self.flag("audit.enabled", false) {
             return sinks;
         }
-        let blocks = self.settings.blocks(path).unwrap_or_default();
-        let blocks: Vec<_> = blocks.iter().filter_map(Value::as_object).flatten().collect();
         if blocks.is_empty() {
             self.report(
                 "audit.enabled",
@@ -89,7 +93,11 @@ impl Checker<'_> {
                 return Limit { is_enforced: mode == "enforcing", reads, writes };
             }
             None if reads.or(writes).is_some() => {
-                self.warn(format!("{block} has no effect without {path}"));
+                let rate = if reads.is_some() { "read_rate" } else { "write_rate" };
+                let message = format!(
+                    "{block}.{rate} is set, but the limit is off. Add mode = \"enforcing\" to that block, or \"permissive\" or \"disabled\""
+                );
+                self.report(&format!("{block}.{rate}"), message);
             }
             None | Some("disabled") => {}
             Some(other) => self.report(

@@ -28,7 +28,6 @@ pub struct Sources {
     paths: Vec<PathBuf>,
     texts: Vec<Text>,
     problems: Vec<Problem>,
-    warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -132,7 +131,6 @@ impl Sources {
         config
             .warnings
             .extend(self.texts.iter().flat_map(|it| replaced_values(&it.origin, &it.text)));
-        config.warnings.extend(self.warnings.clone());
         config.auto_reload =
             settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
         Ok(config)
@@ -173,11 +171,9 @@ impl Sources {
                         && format_of(it.as_os_str().to_ascii_lowercase().as_ref()).is_some()
                         && it.is_file()
                 };
-                self.warnings.extend(paths.iter().filter(is_misspelt).map(|it| {
-                    format!(
-                        "{} is skipped, because its extension is not in lower case",
-                        it.display()
-                    )
+                self.problems.extend(paths.iter().filter(is_misspelt).map(|it| {
+                    let message = "this file would be skipped. Write its extension in lower case, or move it away";
+                    Problem::new(&it.to_string_lossy(), message)
                 }));
                 paths.retain(known);
                 paths.iter().for_each(|it| self.file(it));

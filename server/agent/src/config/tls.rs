@@ -92,6 +92,7 @@ impl Checker<'_> {
         rpc.verify_incoming |= issuance == Issuance::Secure;
         rpc.verify_server_hostname |=
             issuance != Issuance::Off && (!server || issuance == Issuance::Secure);
+        rpc.verify_server_hostname |= rpc.verify_incoming && self.implies_server_hostname();
         rpc.verify_outgoing |= rpc.verify_server_hostname;
         let join_token = settings.some_text("join_token").map(JoinToken::parse);
         if join_token == Some(None) {
@@ -115,6 +116,12 @@ impl Checker<'_> {
                 .map(|it| settings.texts(it))
                 .concat(),
         }
+    }
+
+    /// Whether `verify_incoming` turns on `verify_server_hostname`. Otherwise each certificate is that of a server.
+    fn implies_server_hostname(&self) -> bool {
+        !self.settings.is_set(self.tls_path("internal_rpc", "verify_server_hostname"))
+            && self.flag(self.tls_path("internal_rpc", "verify_outgoing"), true)
     }
 
     /// Whether this server starts a secure cluster alone: it has no other servers to wait for or to join.
@@ -200,6 +207,7 @@ impl Checker<'_> {
             self.report(path, message);
         }
         self.check_certificates(config);
+        self.check_bypasses(config);
     }
 
     /// Decides which listeners for xDS use TLS.
@@ -238,7 +246,13 @@ impl Checker<'_> {
             } else if group != "https"
                 && let Some(reason) = settings.objection(&material, served)
             {
-                self.warn(format!("other agents will refuse {}: {reason}", file.display()));
+                let message = format!("other agents will refuse {}: {reason}", file.display());
+                if self.implies_server_hostname() && settings.objection(&material, None).is_none() {
+                    let advice = "To accept each certificate as that of a server, add verify_server_hostname = false on all agents";
+                    self.report(path, format!("{message}. {advice}"));
+                } else {
+                    self.warn(message);
+                }
             }
         }
     }

@@ -85,7 +85,7 @@ impl Autopilot {
     }
 
     /// Checks all servers, including the leader, whose log ends at `leader`. Returns a change to make, if
-    /// any. Does nothing before the next check is due. If the caller cannot make the change, a later check
+    /// any. Returns none before the next check is due. If the caller cannot make the change, a later check
     /// returns it again.
     pub(in crate::server) fn check(
         &mut self,
@@ -94,11 +94,14 @@ impl Autopilot {
         leader: LogId,
         servers: &[ServerObservation],
     ) -> Option<Decision> {
+        // A server can lose its log, leave and return between two checks. Its earlier health says nothing then.
+        self.servers.retain(|id, health| {
+            servers.iter().any(|it| it.id == *id && health.last <= it.last_log.index)
+        });
         if now < self.next_check {
             return None;
         }
         self.next_check = now + CHECK_INTERVAL;
-        self.servers.retain(|id, _| servers.iter().any(|it| it.id == *id));
         for server in servers {
             let healthy = self.is_healthy_now(settings, leader, server);
             self.update(now, server, healthy);

@@ -194,6 +194,19 @@ fn a_new_vote_waits_until_a_silent_voter_is_removed_or_cannot_be() {
 }
 
 #[test]
+fn a_server_that_returns_without_its_log_between_two_checks_is_not_stable() {
+    let mut setup = Setup::default();
+    assert_eq!(setup.wait("A B C"), None);
+    assert_eq!(setup.check("A B c-"), "");
+    assert_eq!(setup.wait("A B c"), Some((10, "promote c".to_owned())));
+
+    assert_eq!(setup.wait("A B C"), None);
+    let (now, servers) = (setup.now - Duration::from_secs(1), servers("A B c-", setup.leader));
+    assert_eq!(setup.autopilot.check(now, &setup.settings, setup.leader, &servers), None);
+    assert_eq!(setup.autopilot.decide(now, &setup.settings, &servers), None);
+}
+
+#[test]
 fn a_read_replica_gets_no_vote_and_replaces_no_voter() {
     assert_eq!(Setup::default().wait("A B C dr"), None);
     assert_eq!(Setup::default().wait("A B C dr e"), Some((10, "promote e".to_owned())));

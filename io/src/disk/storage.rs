@@ -132,9 +132,10 @@ impl FileStorage {
     pub fn prepare(&self) -> io::Result<()> {
         for folder in ["raft", SNAPSHOTS, "services", "checks", "checks/state"] {
             let folder = self.dir.join(folder);
-            private::create_folder(&folder)?;
-            private::close_folder(&folder)?;
-            sync_dir(folder.parent().unwrap_or(&folder))?;
+            private::create_folder(&folder)
+                .and_then(|()| private::close_folder(&folder))
+                .and_then(|()| sync_dir(folder.parent().unwrap_or(&folder)))
+                .map_err(at(&folder))?;
         }
         Ok(())
     }
@@ -147,18 +148,19 @@ impl FileStorage {
     pub fn load(&self, folders: &[&str]) -> io::Result<Vec<PersistedFile>> {
         let mut files = Vec::new();
         for folder in folders {
-            let entries = match fs::read_dir(self.dir.join(folder)) {
+            let dir = self.dir.join(folder);
+            let entries = match fs::read_dir(&dir) {
                 Ok(entries) => entries,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
+                Err(error) => return Err(at(&dir)(error)),
             };
             for entry in entries {
-                let path = entry?.path();
+                let path = entry.map_err(at(&dir))?.path();
                 let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
                 if path.is_file() && !name.ends_with(UNFINISHED) {
                     files.push(PersistedFile {
                         name: format!("{folder}/{name}"),
-                        bytes: fs::read(&path)?.into(),
+                        bytes: fs::read(&path).map_err(at(&path))?.into(),
                         age: clock::age(&path)?,
                     });
                 }
@@ -374,6 +376,11 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Returns a function that adds `path` to the text of an error.
+fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Runs `work` on a thread that may wait for the disk.

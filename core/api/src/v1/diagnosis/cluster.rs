@@ -159,8 +159,13 @@ impl Servers<'_> {
             count.left(),
             count.total
         );
-        let advice =
-            "If this takes more than a few seconds, check the other findings and their logs.";
+        let mut findings = self.reports().flat_map(|it| &it.findings);
+        let advice = match findings.find(|it| it.kind == "log_incomplete") {
+            Some(incomplete) => &incomplete.advice,
+            None => {
+                "If this takes more than a few seconds, check the other findings and their logs."
+            }
+        };
         vec![Critical.finding("no_leader", "", problem, advice)]
     }
 
@@ -281,6 +286,14 @@ impl Servers<'_> {
     fn no_cluster(&self) -> Finding {
         let running = || self.all.iter().filter(|it| it.report.is_some()).map(|it| &it.server);
         let (node, expect) = running().next().map_or(("", 0), |it| (&it.name, it.expect));
+        let own = |kind| {
+            let mut findings = self.reports().flat_map(|it| &it.findings);
+            findings.find(|it| it.kind == kind && it.subject == node)
+        };
+        if let Some(damage) = own("disk_damaged") {
+            let problem = format!("{node} has damaged data, so it begins no cluster.");
+            return Critical.finding("no_cluster", node, problem, &damage.advice);
+        }
         let names = |is_equal| -> Vec<_> {
             running().filter(|it| (it.expect == expect) == is_equal).map(|it| &it.name).collect()
         };
@@ -300,10 +313,8 @@ impl Servers<'_> {
              value on all servers, and restart them.",
             list(&others)
         );
-        let mut findings = self.reports().flat_map(|it| &it.findings);
-        let refusal = findings.find(|it| it.kind == "server_refused" && it.subject == node);
         let advice = match expect {
-            _ if let Some(refusal) = refusal => &refusal.advice,
+            _ if let Some(refusal) = own("server_refused") => &refusal.advice,
             _ if self.reports().any(|it| !it.voters.is_empty()) => {
                 "Wait until the leader admits it."
             }

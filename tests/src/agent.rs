@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
@@ -308,6 +309,17 @@ impl Agent {
             let stands = |it: String| it.contains("State:\tT") || it.contains("State:\tZ");
             self.read_of_threads("status").all(stands)
         });
+    }
+
+    /// Runs the next start under `strace` with these options, in the syntax of the shell.
+    pub fn use_strace(&mut self, options: &str) {
+        let strace = "strace --daemonize --seccomp-bpf -qf -o/dev/null";
+        let script =
+            format!("#!/bin/sh\nexec {strace} {options} '{}' \"$@\"\n", binary().display());
+        self.binary = self.dir.join("tribune");
+        fs::write(&self.binary, script).expect("the directory is writable");
+        fs::set_permissions(&self.binary, fs::Permissions::from_mode(0o755))
+            .expect("the file exists");
     }
 
     /// Simulates a slow disk. This needs `strace` and the privilege to trace the process.

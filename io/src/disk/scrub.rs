@@ -32,11 +32,7 @@ pub fn start(
     let scrub = Scrub { dir: dir.to_owned(), segments, events };
     let run = move || {
         platform::lower_thread_priority();
-        loop {
-            thread::sleep(interval);
-            if scrub.segments.is_closed() {
-                return;
-            }
+        while scrub.segments.wait_for_next_pass(interval) {
             if let Err(error) = scrub.pass() {
                 warn!(%error, "cannot check the log and the snapshots");
             }
@@ -73,7 +69,12 @@ impl Scrub {
     fn check_snapshots(&self) -> io::Result<(Vec<String>, Vec<PathBuf>)> {
         let (mut causes, mut damaged) = (Vec::new(), Vec::new());
         let (covered, folder) = (self.segments.covered(), self.dir.join(SNAPSHOTS));
-        let files = if folder.try_exists()? { snapshot::list(&folder)? } else { Vec::new() };
+        let files = match snapshot::list(&folder) {
+            Ok(files) => files,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) if is_temporary(&error) => return Err(error),
+            Err(error) => return Ok((vec![format!("{}: {error}", folder.display())], damaged)),
+        };
         if files.first().map_or(Index(0), |it| it.0.index) < covered {
             causes.push(format!("{} has lost the snapshot with entry {covered}", folder.display()));
         }

@@ -5,12 +5,11 @@
 mod files;
 mod nemesis;
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use tribune_tests::agent::{Agent, Caller, binary};
+use tribune_tests::agent::{Agent, Caller};
 use tribune_tests::client::Client;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
@@ -95,11 +94,7 @@ fn expect_loss(name: &str, fault: Fault, start: impl Fn() -> Setup) {
 
 /// Lets `strace` answer some flushes of a server in place of the kernel.
 fn skip_flushes(server: &mut Agent, options: &str) {
-    let strace = "strace --daemonize --seccomp-bpf -qf -o/dev/null --trace=fsync,fdatasync";
-    let script = format!("#!/bin/sh\nexec {strace} {options} '{}' \"$@\"\n", binary().display());
-    server.binary = server.dir().join("tribune");
-    fs::write(&server.binary, script).unwrap();
-    fs::set_permissions(&server.binary, fs::Permissions::from_mode(0o755)).unwrap();
+    server.use_strace(&format!("--trace=fsync,fdatasync {options}"));
 }
 
 /// Runs histories until `count` faults have occurred, which are the `kinds` in turn. `start` gets the seed of each.

@@ -1,5 +1,6 @@
 //! Servers whose files are damaged: while they are stopped, and [while they run](scrub).
 
+mod displaced;
 mod enumeration;
 mod scrub;
 
@@ -87,6 +88,7 @@ fn servers_that_are_all_damaged_begin_no_cluster_and_continue_when_the_files_are
     for server in &cluster.servers {
         wait_for_finding(server, "cannot use its data");
         server.expect_log(FIRST_SEGMENT);
+        wait_for_finding(server, "has damaged data, so it begins no cluster");
     }
     for path in ["/v1/kv/m", "/v1/kv/m", "/v1/kv/m?stale"] {
         assert_eq!(cluster.servers[0].get(path).text(), "No cluster leader", "{path}");
@@ -139,6 +141,33 @@ fn a_write_that_all_its_servers_have_lost_stops_the_cluster_until_it_is_recovere
     let statuses =
         ["large", "m"].map(|it| cluster.servers[behind].get(&format!("/v1/kv/{it}")).status);
     assert_eq!(statuses, [200, 404]);
+}
+
+#[test]
+#[ignore = "needs strace: use .ci/run processes"]
+fn a_server_replaces_files_that_its_disk_cannot_read() {
+    // The log is read through a mapping, and the kernel reports a failed read of that as a bad address.
+    for (extension, fault) in [("wal", "madvise:error=EFAULT"), ("snap", "read,pread64:error=EIO")]
+    {
+        let mut cluster = start(3, &[]);
+        write_marker(&cluster.servers[0]);
+        fill(&cluster);
+        let victim = cluster.follower();
+        let server = &mut cluster.servers[victim];
+        server.kill();
+        let mut options = format!("--inject={fault}");
+        if extension == "snap" {
+            options.extend(
+                files(server, extension).iter().map(|it| format!(" -P '{}'", it.display())),
+            );
+        }
+        server.use_strace(&format!("--trace=madvise,read,pread64 {options}"));
+        server.spawn();
+        wait_for_finding(server, "Input/output error");
+        wait_for_marker(server);
+        assert!(server.data().join("raft/damaged/wal").exists(), "{extension}");
+        cluster.wait_for_voters(3);
+    }
 }
 
 #[test]

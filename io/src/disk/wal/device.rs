@@ -1,8 +1,8 @@
 //! The disk operations of the log. Tests replace them.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
@@ -39,6 +39,9 @@ pub(super) trait Segment: Send {
 
     /// The length of the segment in bytes.
     fn len(&self) -> u64;
+
+    /// Whether the directory still has this file. Another program may have deleted it, or replaced it with a copy.
+    fn is_in_place(&self) -> bool;
 }
 
 /// A directory of files.
@@ -51,6 +54,7 @@ pub(super) struct Directory {
 #[derive(Debug)]
 struct SegmentFile {
     file: File,
+    path: PathBuf,
     len: u64,
 }
 
@@ -59,25 +63,29 @@ impl Device for Directory {
     fn create(&self, id: SegmentId, len: u64, pause: Pause<'_>) -> io::Result<Box<dyn Segment>> {
         let path = self.path.join(id.to_string());
         let unfinished = path.with_extension(UNFINISHED);
+        self.folder()?;
         let file = zeros(&unfinished, len, pause).inspect_err(|_| {
             // The disk may be full, so free the space.
             _ = fs::remove_file(&unfinished);
         })?;
         self.sync()?;
+        if !is_at(&file, &unfinished) {
+            return self.create(id, len, pause);
+        }
         fs::rename(&unfinished, &path)?;
         self.sync()?;
-        Ok(Box::new(SegmentFile { file, len }))
+        Ok(Box::new(SegmentFile { file, path, len }))
     }
 
     fn open(&self, id: SegmentId) -> io::Result<Box<dyn Segment>> {
         let file = self.file(id)?;
         let len = file.metadata()?.len();
-        Ok(Box::new(SegmentFile { file, len }))
+        Ok(Box::new(SegmentFile { file, path: self.path.join(id.to_string()), len }))
     }
 
     fn remove(&self, id: SegmentId) -> io::Result<()> {
         // Open the directory first. If that fails, nothing was removed, and the caller can try again.
-        let dir = File::open(&self.path)?;
+        let dir = self.folder()?;
         // The disk may have lost the file.
         storage::remove(&self.path.join(id.to_string()))?;
         dir.sync_all()
@@ -87,7 +95,16 @@ impl Device for Directory {
 impl Directory {
     /// Makes the names in the directory durable.
     pub(super) fn sync(&self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()
+        self.folder()?.sync_all()
+    }
+
+    /// Opens the directory. Creates it again if it was deleted, so that the state in memory can replace its files.
+    fn folder(&self) -> io::Result<File> {
+        if !self.path.try_exists()? {
+            DirBuilder::new().mode(0o700).create(&self.path)?;
+            storage::sync_dir(&self.path.join(".."))?;
+        }
+        File::open(&self.path)
     }
 
     /// Returns the segments in the directory, in order. Removes unfinished files.
@@ -153,6 +170,18 @@ impl Segment for SegmentFile {
 
     fn len(&self) -> u64 {
         self.len
+    }
+
+    fn is_in_place(&self) -> bool {
+        is_at(&self.file, &self.path)
+    }
+}
+
+/// Whether `path` names the open `file`. An error that says nothing about that counts as yes.
+pub(super) fn is_at(file: &File, path: &Path) -> bool {
+    match (file.metadata(), fs::metadata(path)) {
+        (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
+        (Err(error), _) | (_, Err(error)) => error.kind() != io::ErrorKind::NotFound,
     }
 }
 

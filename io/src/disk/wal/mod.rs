@@ -38,6 +38,8 @@
 //!   it is reported. Raft can repair the loss of entries, but not that of a vote.
 //! * **A discarded tail leaves a mark.** It may have had acknowledged entries, so the file [`INCOMPLETE`] is
 //!   durable before the tail is cleared. The caller deletes it when Raft has repaired the log.
+//! * **Open files can lose their names.** Before its first write in each second, the writer checks that the directory
+//!   still has its segment and the witness. Otherwise it continues in new files, and the scrub begins a pass.
 //! * **A witness shows a lost end.** After each flush and before its report, the writer overwrites the file
 //!   [`WITNESS`], and does not flush it. A log that ends before its witness gets its term and vote back, and the mark
 //!   gets a copy of that witness. After a power cut, the witness can be as old as the kernel's writeback allows, 30

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read as _};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -106,7 +106,15 @@ impl Segments {
         self.covered.max(self.shared.lock().forget)
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
-        self.shared.lock().closed
+    /// Waits for `interval`, or until the writer has lost its file. Returns `false` if the log is closed.
+    pub(crate) fn wait_for_next_pass(&self, interval: Duration) -> bool {
+        let state = self.shared.lock();
+        let woken = self
+            .shared
+            .scrub
+            .wait_timeout_while(state, interval, |it| !it.closed && !it.is_scrub_due);
+        let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        state.is_scrub_due = false;
+        !state.closed
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Shared {
     pub(super) writer: Condvar,
     /// Notified when the allocator may have a task.
     pub(super) allocator: Condvar,
+    /// Notified when the scrub must end its pause.
+    pub(super) scrub: Condvar,
 }
 
 /// The tasks of both threads.
@@ -38,6 +40,8 @@ pub(super) struct State {
     pub(super) damaged: Option<SegmentId>,
     /// For the scrub: the end of the last flush.
     pub(super) durable: Position,
+    /// For the scrub: whether to begin a pass at once.
+    pub(super) is_scrub_due: bool,
     /// For the allocator: the segment to create, and its length.
     pub(super) wanted: Option<(SegmentId, u64)>,
     /// For the allocator: the segments in use, with the index of the first entry in each.
@@ -61,7 +65,12 @@ impl State {
 impl Shared {
     pub(super) fn new(state: State) -> Arc<Self> {
         let state = Mutex::new(state);
-        Arc::new(Self { state, writer: Condvar::new(), allocator: Condvar::new() })
+        Arc::new(Self {
+            state,
+            writer: Condvar::new(),
+            allocator: Condvar::new(),
+            scrub: Condvar::new(),
+        })
     }
 
     /// Locks the state, even if the other thread has panicked. The state is still valid then, because each
@@ -78,11 +87,12 @@ impl Shared {
         }
     }
 
-    /// Stops both threads.
+    /// Stops both threads, and the scrub.
     pub(super) fn close(&self) {
         self.lock().closed = true;
         self.writer.notify_one();
         self.allocator.notify_one();
+        self.scrub.notify_one();
     }
 }
 

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::UnboundedSender;
 use tracing::warn;
@@ -14,7 +14,7 @@ use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
 use tribune_wal::{HardState, Record, Recovered, SegmentId, Tail, Witness};
 
-use super::device::Segment;
+use super::device::{Segment, is_at};
 use super::segment_allocator::Shared;
 use super::{Batch, Event};
 use crate::disk::private;
@@ -51,6 +51,9 @@ pub(super) struct Writer {
 
     /// The file of the [`Witness`].
     witness: Option<File>,
+    witness_path: PathBuf,
+    /// When the writer has last compared its open files with the directory.
+    checked_at: Instant,
     /// The last entry in the encoded batches, or zero if a truncation has followed it.
     last: LogId,
     /// A term and vote that only the witness has. The next batch writes them to the log again.
@@ -89,6 +92,8 @@ impl Writer {
             pending: VecDeque::new(),
             needs_segment: false,
             witness: None,
+            witness_path: PathBuf::new(),
+            checked_at: Instant::now(),
             last: LogId::default(),
             lost_hard_state: None,
         }
@@ -100,6 +105,7 @@ impl Writer {
             Some(recovered.hard_state).filter(|it| *it != self.tail.hard_state());
         self.last =
             recovered.entries.last().map(|it| LogId::new(it.term, it.index)).unwrap_or_default();
+        self.witness_path = path.to_owned();
         match private::open(path) {
             Ok(file) => self.witness = Some(file),
             // A server must start on a full disk.
@@ -149,7 +155,11 @@ impl Writer {
     /// Runs until the log is closed or the disk fails.
     pub(super) fn run(mut self) {
         loop {
-            let result = match self.wait() {
+            let task = self.wait();
+            if IDLE <= self.checked_at.elapsed() {
+                self.check_open_files();
+            }
+            let result = match task {
                 Task::Flush => self.flush(),
                 Task::Confirm => self.append_empty_batch().map(|()| self.shared.set_room(0)),
                 Task::LeaveSegment => self.leave_segment(),
@@ -160,6 +170,20 @@ impl Writer {
                 _ = self.events.send(Event::Failed(error));
                 return self.shared.close();
             }
+        }
+    }
+
+    /// Gives up the files that another program has deleted or replaced, because no start would find the writes to them.
+    fn check_open_files(&mut self) {
+        self.checked_at = Instant::now();
+        if self.segment.take_if(|it| !it.is_in_place()).is_some() {
+            // The scrub finds out whether flushes since the last check are missing.
+            self.shared.lock().is_scrub_due = true;
+            self.shared.scrub.notify_one();
+        }
+        if !self.witness.as_ref().is_some_and(|it| is_at(it, &self.witness_path)) {
+            self.witness = private::open(&self.witness_path).ok();
+            self.write_witness();
         }
     }
 
@@ -274,11 +298,12 @@ impl Writer {
             // This fails only while the agent stops.
             _ = self.events.send(Event::Persisted(seq));
         }
-        self.shared.set_room(self.room());
         let mut state = self.shared.lock();
         state.durable = self.tail.confirmed();
-        if let Some(new_segment) = self.new_segment.take() {
-            state.segments.push_back(new_segment);
+        let has_task = state.pace.set_room(self.room()) || self.new_segment.is_some();
+        state.segments.extend(self.new_segment.take());
+        drop(state);
+        if has_task {
             self.shared.allocator.notify_one();
         }
         Ok(())
@@ -302,13 +327,13 @@ impl Writer {
         if bug!(W04) { segment.sync() } else { Err(error) }
     }
 
-    /// Continues in the next segment if it exists and is long enough. Otherwise requests one and
+    /// Continues in the next segment if it still exists and is long enough. Otherwise requests one and
     /// returns `false`.
     fn rotate(&mut self, batch_len: usize) -> bool {
         let id = self.tail.position().segment.next();
         let needed = (Tail::BEGIN_LEN + batch_len) as u64;
         let mut state = self.shared.lock();
-        let prepared = state.prepared.take().filter(|it| needed <= it.len());
+        let prepared = state.prepared.take().filter(|it| needed <= it.len() && it.is_in_place());
         state.wanted = match (&prepared, state.wanted) {
             (Some(_), _) => Some((id.next(), self.segment_len)),
             (None, Some((_, len))) if needed <= len => return false,
@@ -354,7 +379,8 @@ fn last_entry(records: &[Record]) -> Option<LogId> {
     })
 }
 
-/// The time without a flush after which the writer appends an empty batch.
+/// The time without a flush after which the writer appends an empty batch, and the least time between two checks of
+/// its open files.
 const IDLE: Duration = Duration::from_secs(1);
 /// The number of bytes after which no more batches are added to a flush. This limits the memory and the time
 /// until the first confirmation.

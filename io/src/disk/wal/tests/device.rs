@@ -66,4 +66,8 @@ impl Segment for HookedSegment {
     fn len(&self) -> u64 {
         self.segment.len()
     }
+
+    fn is_in_place(&self) -> bool {
+        self.segment.is_in_place()
+    }
 }

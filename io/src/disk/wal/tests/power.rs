@@ -82,6 +82,10 @@ impl Segment for CachedSegment {
     fn len(&self) -> u64 {
         self.cached.len()
     }
+
+    fn is_in_place(&self) -> bool {
+        self.cached.is_in_place()
+    }
 }
 
 /// The failed flush is at each position of a segment, also at the start of the second one.

@@ -85,8 +85,6 @@ pub struct Agent {
     leave: Option<Leave>,
     /// `None`: a client agent.
     server: Option<Box<Server>>,
-    /// Whether [`Event::QueuedByWait`] was reported.
-    has_queued_by_wait: bool,
 }
 
 /// The data that an agent reads from its disk and its configuration when it starts.
@@ -189,7 +187,6 @@ impl Agent {
             shared_queries: SharedQueries::default(),
             local,
             leave: None,
-            has_queued_by_wait: false,
             server,
             cx,
         };
@@ -498,10 +495,6 @@ impl Agent {
         {
             return cx.fail(id, Error::Overloaded);
         }
-        if !self.has_queued_by_wait && call.queues_by_wait() {
-            self.has_queued_by_wait = true;
-            cx.event(Event::QueuedByWait);
-        }
         let call = self.track(id, call, wait_max, order);
         self.execute(id, call, wait_max, order);
     }
@@ -535,10 +528,6 @@ impl Agent {
             Call::Lock(_) | Call::TrackedLock(..) => Err(Error::NotReady),
             Call::Confirm(token) => return self.confirm(id, token, wait_max),
             Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
-            Call::AcquireIgnoresWait(ignores) => {
-                cx.context_mut().acquire_ignores_wait = ignores;
-                return cx.reply(id, ());
-            }
             Call::Agent(AgentCall::Leave, caller) => return self.leave(id, &caller),
             Call::Agent(call, caller) => {
                 let server = server.as_deref();

@@ -8,7 +8,7 @@ use tribune_api::agent::AgentCall;
 use tribune_api::event::{EventList, FireEvent};
 use tribune_api::http::OwnedRequest;
 use tribune_api::keyring::KeyringCall;
-use tribune_api::kv::{LockWait, queues_by_wait};
+use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write};
 use tribune_base::secret::Digest;
@@ -16,7 +16,7 @@ use tribune_base::time::Duration;
 use tribune_state::receipt::Mark;
 
 use crate::pool_kind::PoolKind;
-use crate::rpc::{Forward, Request};
+use crate::rpc::Forward;
 use crate::subscription::Lookup;
 
 /// A request that only the agent can execute. It replies with a [`Reply`](crate::Reply) or an error.
@@ -47,8 +47,6 @@ pub enum Call {
     /// Apply the settings of access control from a new configuration. Tokens that clients have set stay, unless
     /// the configuration has a new one for the same purpose.
     ReloadAcl(Box<acl::Settings>),
-    /// Apply the setting `acquire_ignores_wait` of a new configuration.
-    AcquireIgnoresWait(bool),
     /// Apply the services and checks of a new configuration.
     Reload(Box<tribune_local::Reload>),
     /// Join the members of a pool at these addresses.
@@ -152,7 +150,6 @@ impl Call {
             | Self::Agent(..)
             | Self::Confirm(_)
             | Self::ReloadAcl(_)
-            | Self::AcquireIgnoresWait(_)
             | Self::Reload(_)
             | Self::Join { .. }
             | Self::Rejoin { .. }
@@ -169,13 +166,6 @@ impl Call {
         }
     }
 
-    /// Whether the call waits for a lock although its client may have meant only an attempt.
-    pub(crate) fn queues_by_wait(&self) -> bool {
-        matches!(self, Self::Lock(it) | Self::TrackedLock(it, _) if it.is_by_wait)
-            || matches!(self, Self::Forward { forward: Forward { request: Request::Http(it), .. }, .. }
-                if queues_by_wait(&it.as_request()))
-    }
-
     /// Whether the call may still take effect if the agent stops before it replies, and must not be repeated.
     pub fn changes(&self) -> bool {
         match self {
@@ -189,7 +179,6 @@ impl Call {
             | Self::Agent(..)
             | Self::Confirm(_)
             | Self::ReloadAcl(_)
-            | Self::AcquireIgnoresWait(_)
             | Self::Reload(_)
             | Self::Join { .. }
             | Self::Rejoin { .. }

@@ -150,8 +150,6 @@ pub enum Event {
     },
     /// This agent enforces access control without a setting, because a server does.
     AclAdopted,
-    /// For the first time, `?wait` has put a request into the queue of a lock.
-    QueuedByWait,
     /// The leader cannot copy the tokens and policies of the primary datacenter, for this reason.
     AclCopyFailed(String),
     /// The disk is full.

@@ -121,7 +121,7 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
-        if let Some(query) = &kv::lock_parameters(request, &self.view.context) {
+        if let Some(query) = &kv::lock_parameters(request) {
             return self.begin(&Request { query, ..request.clone() }, attempt, new_id);
         }
         if matches!(self.from, Some(Recipient::Datacenter(_)))

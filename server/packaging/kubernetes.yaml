@@ -1,6 +1,5 @@
 # Three secure servers. They need an image in a registry, and the secret `tribune`:
-#   kubectl create secret generic tribune --from-literal=cluster.key="$(tribune keygen)" \
-#     --from-literal=defaults.hcl='acquire_ignores_wait = true'
+#   kubectl create secret generic tribune --from-literal=cluster.key="$(tribune keygen)"
 # Each .hcl file in the secret is configuration, so a newer version of this manifest leaves a cluster's settings as they are.
 apiVersion: v1
 kind: Service

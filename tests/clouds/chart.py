@@ -152,11 +152,6 @@ def from_earlier_release():
         helm(f"image={IMAGE}")
         roll()
     assert objects() == before and admin("kv", "get", "kept") == "yes"
-    assert not ignores_wait()
-
-
-def ignores_wait():
-    return "acquire_ignores_wait = true" in kubectl("-n", "t", "get", "configmap/tribune-config", "-o=jsonpath={.data}")
 
 
 def usage():
@@ -361,7 +356,6 @@ def reinstallation():
     eventually("the pods are gone", lambda: "No resources" in kubectl("-n", "t", "get", "pods"), 120)
     helm(f"image={IMAGE}")
     assert admin("kv", "get", "kept") == "yes"
-    assert ignores_wait() == (not earlier), "only a new installation gets the setting, and it keeps that"
 
 
 def manifest():

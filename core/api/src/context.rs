@@ -38,8 +38,6 @@ pub struct Context {
     pub discovery_max_stale: Duration,
     /// The shortest TTL of a session, unless it is exact.
     pub session_ttl_min: Duration,
-    /// Whether only `?queue` makes a request wait for a lock, and `?wait` does not. A reload can change it.
-    pub acquire_ignores_wait: bool,
     /// Whether clients may read the coordinates of nodes.
     pub coordinates: bool,
     /// Whether `?cached` has an effect.
@@ -85,7 +83,6 @@ impl Context {
             query_wait_max: Duration::from_secs(600),
             discovery_max_stale: Duration::ZERO,
             session_ttl_min: Duration::from_secs(10),
-            acquire_ignores_wait: false,
             coordinates: true,
             use_cache: true,
             views_max: Self::VIEWS_MAX,

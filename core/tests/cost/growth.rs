@@ -135,7 +135,7 @@ fn crowded(count: usize) -> Server {
             format!("GET /v1/health/connect/f{n}?index={index}"),
             format!("GET /v1/catalog/node/db{n}?index={index}"),
             format!("GET /v1/changes/health/?only-service=f{n}&only-service=shop&index={index}"),
-            format!("PUT /v1/kv/locks/{}?acquire={session}&wait=5m", (n + 1) % count),
+            format!("PUT /v1/kv/locks/{}?acquire={session}&queue=5m&wait=5m", (n + 1) % count),
         ] {
             server.wait(&request, token);
         }

@@ -115,7 +115,6 @@ async fn numbers_for_report(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessS
         }
         let journal = &agent.observer().lock().journal;
         stats.findings.extend(journal.logins(agent.now(), server, &agent.view().context));
-        stats.findings.extend(journal.lock_waits(agent.now(), &agent.view().context));
     }
     Ok((stats, process))
 }

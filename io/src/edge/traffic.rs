@@ -7,7 +7,6 @@ use tracing::debug;
 use tribune_api::endpoint::{Route, logged_parameters, without_acl_id};
 use tribune_api::error::Outcome;
 use tribune_api::http::{Request, Response};
-use tribune_api::kv::queues_by_wait;
 use tribune_api::traffic::{Origin, Protocol, RequestInfo, Target, Traffic, Watch};
 use tribune_base::id::Uuid;
 use tribune_core::rpc::Recipient;
@@ -89,24 +88,11 @@ impl<'a> CountedRequest<'a> {
     pub(super) fn on_response(&mut self, route: &Route, response: &Response) {
         (self.status, self.accessor) = (Some(response.status), response.accessor);
         self.len += response.body.len();
-        if self.open.is_some() && response.status == 200 && queues_by_wait(self.request) {
-            self.note_lock_wait();
-        }
         if !self.request.body.is_empty() && response.outcome() == Outcome::Answered {
             let in_body = route.targets_in_body(self.request, &self.agent.view().context);
             if !in_body.is_empty() {
                 self.targets = in_body;
             }
-        }
-    }
-
-    /// Only a server knows that `wait` has had an effect: it may ignore what a client agent has passed on.
-    fn note_lock_wait(&self) {
-        let view = self.agent.view();
-        if view.is_server && !view.context.acquire_ignores_wait {
-            let program = view.redactor(self.request.token).text(self.program);
-            let request = RequestInfo { program: &program, ..self.info() };
-            self.agent.observer().lock().journal.on_lock_wait(self.agent.now(), &request);
         }
     }
 

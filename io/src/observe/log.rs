@@ -68,7 +68,6 @@ pub fn report(event: &Event) {
             warn!(target: TARGET, count, "permitted only by acl.mode = \"permissive\": {text}");
         }
         Event::AclAdopted => warn!(target: TARGET, "access control is on, as on the servers"),
-        Event::QueuedByWait => warn!(target: TARGET, "{QUEUED_BY_WAIT}"),
         Event::AclCopyFailed(error) => {
             warn!(target: TARGET, error, "cannot copy tokens and policies from the primary datacenter");
         }
@@ -262,6 +261,3 @@ const GOSSIP: &str = "gossip";
 
 /// The log target of all other lines.
 const TARGET: &str = "agent";
-
-const QUEUED_BY_WAIT: &str = "a request with ?acquire and ?wait queues for its lock, where Consul answers false at \
-    once. Set acquire_ignores_wait = true for Consul's behaviour, and use ?queue to wait";

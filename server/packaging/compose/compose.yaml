@@ -9,7 +9,6 @@ x-server: &server
     agent -server -bootstrap-expect=3 -data-dir=/var/lib/tribune
     -secure -cluster-key-file=/run/secrets/cluster.key
     -retry-join=server1 -retry-join=server2 -retry-join=server3 -retry-interval=2s
-    -hcl=acquire_ignores_wait=${ACQUIRE_IGNORES_WAIT:-false}
 
 services:
   # A server keeps its name and its volume. Its address may change.

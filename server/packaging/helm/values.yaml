@@ -42,10 +42,6 @@ backups:
   # A PersistentVolumeClaim that all servers can mount. Without one, the leader uses its own volume.
   claim: ""
 
-# Whether an attempt at a held lock fails at once, as in Consul. Unless it is set, `helm install` chooses true, and an
-# upgrade keeps what the installation has. `helm template` and Argo CD cannot tell these apart, and choose false.
-acquireIgnoresWait: null
-
 # More configuration of the servers, in HCL.
 config: ""
 

@@ -48,12 +48,6 @@ impl Migrate {
         lines.sort_by(|a, b| position(&a.0).cmp(&position(&b.0)));
         lines.iter().for_each(|(origin, text)| terminal.line(format!("{origin}: {text}")));
         warnings.iter().for_each(|it| terminal.line(format!("warning: {it}")));
-        if keys.iter().all(|it| it.path != "acquire_ignores_wait") {
-            terminal.line(
-                "recommended: add acquire_ignores_wait = true. Otherwise an attempt at a held lock waits and \
-                 then succeeds, if the client's library sends ?wait",
-            );
-        }
         let different = keys.iter().filter(|it| it.difference().is_some()).count();
         terminal.line(format!(
             "Keys: {}, different: {different}, errors: {}",

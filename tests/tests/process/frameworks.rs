@@ -1,6 +1,5 @@
 //! Requests as the libraries of Spring, .NET and gateways send them. The vectors have those with a single answer.
 
-use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -9,9 +8,6 @@ use serde_json::Value;
 use tribune_tests::agent::{Agent, Response, WAIT_MAX, eventually};
 use tribune_tests::client::Client;
 use tribune_tests::datacenter::{Datacenter, Mode};
-use tribune_tests::secure::{self, Founder};
-
-const WARNING: &str = "acquire_ignores_wait = true";
 
 fn json(response: &Response) -> Value {
     serde_json::from_slice(&response.body).unwrap()
@@ -19,22 +15,10 @@ fn json(response: &Response) -> Value {
 
 /// A server, and a client agent of it.
 fn agents() -> [Agent; 2] {
-    let start = |node, arguments: &[&str]| {
-        let mut agent = Agent::prepare_as(node, arguments);
-        agent.add_argument(format!("-config-file={}", agent.dir().join("own.hcl").display()));
-        fs::write(agent.dir().join("own.hcl"), "").unwrap();
-        agent.spawn();
-        agent.wait_until_ready();
-        agent
-    };
-    let server = start("s1", &["-dev"]);
-    let client = start("c1", &["-bind=127.0.0.1", &format!("-retry-join={}", server.lan)]);
+    let server = Agent::start_as("s1", &["-dev"]);
+    let client =
+        Agent::start_as("c1", &["-bind=127.0.0.1", &format!("-retry-join={}", server.lan)]);
     [server, client]
-}
-
-fn set_acquire_ignores_wait(agent: &Agent, value: bool) {
-    fs::write(agent.dir().join("own.hcl"), format!("acquire_ignores_wait = {value}")).unwrap();
-    assert!(agent.cli(&["reload"]).status.success());
 }
 
 /// Sends a request, and returns when the server has parked it or has answered.
@@ -62,89 +46,29 @@ fn held_lock(server: &Agent) -> [String; 2] {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn wait_queues_for_a_lock_with_one_warning_unless_an_agent_on_its_way_ignores_it() {
-    let [server, client] = &agents();
-    let attempts = |parameters: &str| {
-        let [acquire, _] = held_lock(server);
-        assert_eq!(json(&client.put(&format!("{acquire}&{parameters}"), "")), false);
-    };
-    let queues = |parameters: &str| {
-        let [acquire, release] = held_lock(server);
-        let mut waiter = begin(server, client, "PUT", &format!("{acquire}&{parameters}"));
-        assert!(!waiter.has_response(Duration::from_millis(300)), "{parameters}");
-        assert_eq!(json(&server.put(&release, "")), true);
-        assert_eq!(json(&waiter.receive().unwrap()), true);
-    };
-    queues("queue=10m");
-    attempts("queue=0&wait=10m");
-    assert!(!server.log().contains(WARNING) && !client.log().contains(WARNING));
-    queues("wait=10m");
-    queues("wait=10m");
-
-    for agent in [server, client] {
-        set_acquire_ignores_wait(agent, true);
-        attempts("wait=10m");
-        queues("wait=1ms&queue=10m");
-        set_acquire_ignores_wait(agent, false);
-        eventually("the warning is logged", || agent.log().contains(WARNING));
-        assert_eq!(agent.log().matches(WARNING).count(), 1, "{}", agent.log());
-    }
-    let invalid = client.put(&format!("{}&queue=5", held_lock(server)[0]), "");
-    assert!(invalid.status == 400 && invalid.text().contains("Invalid queue time"), "{invalid:?}");
-}
-
-#[test]
-#[ignore = "use .ci/run processes"]
-fn the_diagnosis_names_a_client_only_while_its_wait_queues_for_a_lock() {
-    let all = Datacenter::start_with(Mode::Secure, |agent| {
-        agent.add_argument(format!("-config-file={}", agent.dir().join("own.hcl").display()));
-        fs::write(agent.dir().join("own.hcl"), "").unwrap();
+fn only_queue_waits_for_a_lock_also_if_a_file_has_the_former_setting() {
+    let all = Datacenter::start_with(Mode::Secure, |it| {
+        it.add_argument("-hcl=acquire_ignores_wait = false")
     });
-    let (server, client) = (&all.servers[0], &all.client);
-    let attempt = |parameters: &str| {
-        let [acquire, _] = held_lock(server);
-        assert_eq!(json(&client.put(&format!("{acquire}&{parameters}"), "")), false);
-    };
-    // This also requires the exit code 0.
-    let diagnosis = || client.run(&["operator", "diagnose"]);
-    let is_quiet = || !diagnosis().contains("?acquire");
-
-    attempt("queue=10ms");
-    client.run(&["lock", "job", "true"]);
-    set_acquire_ignores_wait(client, true);
-    attempt("wait=10m");
-    set_acquire_ignores_wait(client, false);
-    assert!(is_quiet());
-
-    attempt("wait=10ms");
-    let own = client.get("/v1/acl/token/self").json();
-    let named = format!("(127.0.0.1, HTTP, at c1, token {})", own["AccessorID"].as_str().unwrap());
-    let words = diagnosis().split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(words.contains(&named), "{words}");
-
-    all.servers.iter().for_each(|it| set_acquire_ignores_wait(it, true));
-    attempt("wait=10m");
-    assert!(is_quiet());
-}
-
-#[test]
-#[ignore = "use .ci/run processes"]
-fn the_printed_command_of_a_new_cluster_ignores_wait() {
-    let founder = Founder::start();
-    let log = founder.server.log();
-    let line = log.lines().find(|it| it.contains("tribune agent -join-token=")).unwrap();
-    let flags = line.split(' ').filter(|it| it.starts_with('-') && !it.starts_with("-data-dir"));
-    let client = secure::spawn("c1", &flags.collect::<Vec<_>>());
-    founder.wait_for(&client);
-    let token = format!("token={}", founder.token);
-    for is_first in [true, false] {
-        let session = client
-            .put(&format!("/v1/session/create?{token}"), r#"{"NodeChecks":[],"Node":"n1"}"#)
-            .json();
-        let path =
-            format!("/v1/kv/job?acquire={}&wait=10m&{token}", session["ID"].as_str().unwrap());
-        assert_eq!(client.put(&path, "").json(), is_first);
+    let server = &all.servers[all.leader()];
+    for agent in all.agents() {
+        for parameters in ["wait=10m", "queue=0&wait=10m"] {
+            let [acquire, _] = held_lock(server);
+            assert_eq!(json(&agent.put(&format!("{acquire}&{parameters}"), "")), false);
+        }
+        for parameters in ["queue=10m", "wait=1ms&queue=10m"] {
+            let [acquire, release] = held_lock(server);
+            let token = agent.token.as_ref().unwrap();
+            let mut waiter = Client::new(agent.http, WAIT_MAX);
+            waiter.send("PUT", &format!("{acquire}&{parameters}&token={token}"), b"").unwrap();
+            assert!(!waiter.has_response(Duration::from_millis(300)), "{parameters}");
+            assert_eq!(json(&server.put(&release, "")), true);
+            assert_eq!(json(&waiter.receive().unwrap()), true);
+        }
     }
+    all.client.expect_log("acquire_ignores_wait = false has no effect");
+    let invalid = all.client.put(&format!("{}&queue=5", held_lock(server)[0]), "");
+    assert!(invalid.status == 400 && invalid.text().contains("Invalid queue time"), "{invalid:?}");
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn the_second_image_has_the_conventions_of_consuls() {
     assert_eq!(run(&["id", "-u"]), "0");
 }
 
-/// Two sessions try one lock. With `acquire_ignores_wait`, the second attempt does not wait for an hour.
+/// Two sessions try one lock. The second attempt does not wait for an hour.
 const ATTEMPT: &str = r#"cd /tmp; for n in 1 2; do
     id=$(curl -sX PUT 127.0.0.1:8500/v1/session/create | grep -o '[0-9a-f-]\{36\}') || exit
     printf %s $(curl -m 20 -sX PUT "127.0.0.1:8500/v1/kv/lock$$?acquire=$id&wait=1h")

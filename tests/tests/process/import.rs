@@ -243,8 +243,6 @@ fn config_migrate_lists_errors_and_differences_in_the_order_of_their_lines() {
         a.hcl:2: error: invalid config key datacentre. Did you mean datacenter?\n\
         a.hcl:3: data_dir must be a new directory: Tribune cannot read Consul's files. \
         `tribune import` copies the data\n\
-        recommended: add acquire_ignores_wait = true. Otherwise an attempt at a held lock waits and then succeeds, \
-        if the client's library sends ?wait\n\
         Keys: 3, different: 2, errors: 1\n";
     assert_eq!((str::from_utf8(&output.stdout).unwrap(), output.status.code()), (want, Some(1)));
 }

@@ -27,34 +27,17 @@ fn in_a_copy(dir: &Path, script: &str) -> String {
 
 #[test]
 #[ignore = "needs root and dpkg: use .ci/run processes"]
-fn the_package_has_the_notices_and_changes_the_meaning_of_locks_only_in_a_new_installation() {
+fn the_package_has_the_notices_and_an_upgrade_keeps_the_configuration() {
     let dir = scratch();
     for version in ["1", "2"] {
         let mut build = clean_command(packaging("build-deb"));
         build.env("VERSION", version).env("CARGO_TARGET_DIR", &dir);
         output(build.env("DPKG_DEB_COMPRESSOR_TYPE", "none").arg(binary()));
     }
-    // Releases before 0.4.0 wrote no such file.
-    let earlier = "install 1; rm /etc/tribune.d/00-defaults.hcl";
-    let data = "mkdir /var/lib/tribune; touch /var/lib/tribune/node-id";
-    let own = "mkdir /etc/tribune.d; echo acquire_ignores_wait = false > /etc/tribune.d/agent.hcl";
-    let purge = "dpkg --purge tribune >&2";
-    let cases: [(&str, &[&str], bool); 9] = [
-        ("a new installation", &[], true),
-        ("one with a disk of its own", &["mkdir -p /var/lib/tribune/lost+found"], true),
-        ("its upgrade", &["install 1"], true),
-        ("a purge that keeps its data", &["install 1", data, purge], true),
-        ("a purge of an earlier one without data", &[earlier, purge], true),
-        ("an upgrade of an earlier one", &[earlier], false),
-        ("an earlier one that was removed", &[earlier, "dpkg --remove tribune >&2"], false),
-        ("the data of a binary without a package", &[data], false),
-        ("a setting of the operator", &[own], false),
-    ];
-    for (name, before, want) in cases {
-        let script = [before, &["install 2", EXPLAIN]].concat().join("\n");
-        let keys = in_a_copy(&dir, &script);
-        assert_eq!(keys.contains("acquire_ignores_wait = true"), want, "{name}: {keys}");
-    }
+    // Release 0.4.0 wrote this file.
+    let earlier = "install 1; echo acquire_ignores_wait = true > /etc/tribune.d/00-defaults.hcl";
+    let keys = in_a_copy(&dir, &[earlier, "install 2", EXPLAIN].join("\n"));
+    assert!(keys.contains("acquire_ignores_wait = true"), "{keys}");
     let notices = in_a_copy(&dir, "install 2; cat /usr/share/doc/tribune/THIRD-PARTY-NOTICES");
     for text in ["/crates/imbl/", "Mozilla Public License Version 2.0", "aws-lc/LICENSE"] {
         assert!(notices.contains(text), "{text}");
@@ -64,29 +47,6 @@ fn the_package_has_the_notices_and_changes_the_meaning_of_locks_only_in_a_new_in
 
 const EXPLAIN: &str = r#"echo 'bind_addr = "127.0.0.1"' > /etc/tribune.d/bind.hcl
     /usr/bin/tribune validate -explain /etc/tribune.d"#;
-
-#[test]
-#[ignore = "needs docker-compose: use .ci/run processes"]
-fn the_compose_example_changes_the_meaning_of_locks_only_for_a_new_cluster() {
-    for is_new in [true, false] {
-        let dir = scratch();
-        for file in ["compose.yaml", "up"] {
-            fs::copy(packaging("compose").join(file), dir.join(file)).unwrap();
-        }
-        if !is_new {
-            fs::create_dir(dir.join("secrets")).unwrap();
-            fs::write(dir.join("secrets/cluster.key"), "old").unwrap();
-        }
-        // `up` ends where it would start the servers. For a new image, an operator deletes `.env` and runs it again.
-        let script = r#"docker() { echo key; }; export -f docker
-            for run in 1 2; do rm -f .env; COMPOSE=false TRIBUNE_IMAGE=a BUSYBOX_IMAGE=b ./up; done
-            docker-compose config"#;
-        let config = output(clean_command("bash").args(["-c", script]).current_dir(&dir));
-        let setting = format!("-hcl=acquire_ignores_wait={is_new}");
-        assert_eq!(config.matches(&setting).count().min(3), 3, "{config}");
-        fs::remove_dir_all(dir).unwrap();
-    }
-}
 
 #[test]
 #[ignore = "use .ci/run processes"]

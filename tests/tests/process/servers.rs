@@ -184,5 +184,5 @@ fn new_servers_restore_the_backup_of_lost_ones(mode: Mode) {
     assert!(token < lock(&all.client, "lock?"));
     // These wait for indexes of the state, which are now ahead of those of the log.
     lock(&all.client, "queue?ttl=1s");
-    assert!(token < lock(&all.client, "queue?wait=20s"));
+    assert!(token < lock(&all.client, "queue?queue=20s"));
 }

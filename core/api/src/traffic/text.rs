@@ -4,11 +4,11 @@ use tribune_acl::Permissions;
 use tribune_base::time::Instant;
 use tribune_state::Snapshot;
 
+use super::Traffic;
 use super::answer::{CallerIdentity, CallerRow, ConsumerRow, Consumers, Load, TargetName, Viewer};
 use super::counter::{Counts, MINUTE};
 use super::report::{Client, Protocol};
 use super::target::TargetKind;
-use super::{RequestInfo, Traffic};
 use crate::memory::CONNECTION_LEN;
 
 impl Traffic {
@@ -28,13 +28,6 @@ impl Traffic {
             bytes_text(counts.bytes as f64),
             counts.watches
         ))
-    }
-}
-
-impl RequestInfo<'_> {
-    /// Names the caller, for a finding.
-    pub(crate) fn caller_text(&self) -> String {
-        Client::of(self).text()
     }
 }
 

@@ -15,7 +15,6 @@ mod cluster;
 mod damage;
 mod journal;
 mod lasting;
-mod lock_wait;
 mod login;
 mod own;
 mod services;

@@ -22,7 +22,7 @@ use crate::wire::json::{Base64, Json, Text, object};
 use crate::wire::parameter::signed_duration;
 
 pub(crate) use lock::waits_for_lock;
-pub use lock::{LockWait, lock_parameters, lock_response, queues_by_wait};
+pub use lock::{LockWait, lock_parameters, lock_response};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Method::Get.at("/v1/kv/", get),
@@ -222,8 +222,8 @@ fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(session) = acquire.filter(|_| waits_for_lock(ask.request)) {
         let (wait, ticket) = (ask.waiting()?.1, kv::Ticket::default());
         let request = kv::LockRequest { key, value, flags, session, ticket, wait, ttl };
-        let (caller, is_by_wait) = (ask.caller.clone(), queues_by_wait(ask.request));
-        let plan = Plan::Lock(LockWait { request, caller, pretty: ask.pretty(), is_by_wait });
+        let plan =
+            Plan::Lock(LockWait { request, caller: ask.caller.clone(), pretty: ask.pretty() });
         return Ok(ask.other_datacenter("").unwrap_or(plan));
     }
     let limit = ttl.map(|ttl| Command::Limit { key: key.clone(), ttl });

@@ -64,7 +64,7 @@ fn a_client_that_waits_for_a_lock_or_an_event_gets_neither_after_its_revocation(
     });
     world.manage(Put, &format!("kv/app/l?acquire={holder}"), &Value::Null);
     let lock =
-        world.begin("c9", &token.secret, Put, &format!("kv/app/l?acquire={waiter}&wait=1m"), "");
+        world.begin("c9", &token.secret, Put, &format!("kv/app/l?acquire={waiter}&queue=1m"), "");
     let events = world.begin("c9", &token.secret, Get, "event/list?index=1", "");
     world.run(secs(1));
     world.revoke(&token);

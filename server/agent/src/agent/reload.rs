@@ -132,11 +132,7 @@ impl Reloader {
         self.live.credentials.configure(&config).map_err(|it| it.to_string())?;
         // The whole configuration has been validated. From here on, only a stopped agent can cause an error.
         let acl = acl::Settings { primary: self.started.acl.primary.clone(), ..config.acl.clone() };
-        for call in [
-            Call::ReloadAcl(acl.into()),
-            Call::AcquireIgnoresWait(config.acquire_ignores_wait),
-            Call::Reload(Box::new(reload)),
-        ] {
+        for call in [Call::ReloadAcl(acl.into()), Call::Reload(Box::new(reload))] {
             self.agent.submit(call).await.map_err(|it| it.to_string())?;
         }
         self.live.set(&config);

@@ -222,7 +222,6 @@ pub fn context(config: &Config) -> Context {
         query_wait_max: config.max_query_time,
         discovery_max_stale: config.discovery_max_stale,
         session_ttl_min: config.session_ttl_min,
-        acquire_ignores_wait: config.acquire_ignores_wait,
         coordinates: !config.disable_coordinates,
         domain: config.dns.domain.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),

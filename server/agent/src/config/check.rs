@@ -37,6 +37,9 @@ pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Confi
     let mut config = checker.config(dev);
     checker.try_definitions(&config);
     checker.check_tls(&mut config);
+    if settings.flag("acquire_ignores_wait") == Some(false) {
+        checker.warn("acquire_ignores_wait = false has no effect: a request waits for a lock only with ?queue");
+    }
     config.warnings = checker.warnings;
     if checker.problems.is_empty() { Ok(config) } else { Err(checker.problems) }
 }
@@ -158,7 +161,6 @@ impl Checker<'_> {
             discovery_max_stale: self.span("discovery_max_stale", "0s"),
             rpc_hold_timeout: self.span("performance.rpc_hold_timeout", "7s"),
             session_ttl_min: self.span("session_ttl_min", "10s"),
-            acquire_ignores_wait: self.flag("acquire_ignores_wait", false),
             disable_remote_exec: self.flag("disable_remote_exec", true),
             disable_coordinates: self.flag("disable_coordinates", false),
             check_connector: self.check_connector(),

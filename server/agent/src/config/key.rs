@@ -467,7 +467,7 @@ pub(crate) const KEYS: &[Key] = &[
     unneeded("rpc.enable_streaming", Bool),
     unneeded("use_streaming_backend", Bool),
     honoured("session_ttl_min", Duration),
-    reloaded("acquire_ignores_wait", Bool),
+    unneeded("acquire_ignores_wait", Bool),
 
     // Services and checks.
     reloaded("service", Blocks),

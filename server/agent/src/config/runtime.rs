@@ -152,8 +152,6 @@ pub struct Config {
     pub rpc_hold_timeout: Duration,
     /// The minimum time to live of a session.
     pub session_ttl_min: Duration,
-    /// Whether only `?queue` makes a request wait for a lock, and `?wait` does not.
-    pub acquire_ignores_wait: bool,
     /// Whether network coordinates are disabled.
     pub disable_coordinates: bool,
     /// Whether the agent ignores the commands of `exec`.

@@ -8,9 +8,6 @@ bind_addr = "{{ GetDefaultInterfaces | include \"type\" \"IPv4\" | limit 1 | att
 # Podman sends SIGTERM for a restart too, which must keep the machine's services and sessions.
 leave_on_terminate = false
 
-# An attempt at a held lock fails at once, as in Consul.
-acquire_ignores_wait = true
-
 containers {
   enabled  = true
   endpoint = "/run/podman/podman.sock"

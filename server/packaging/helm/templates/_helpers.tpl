@@ -89,18 +89,6 @@ securityContext: {{ .Values.securityContext | default $restricted | toJson }}
 - { name: CONSUL_HTTP_TOKEN_FILE, value: /etc/tribune/{{ last . }}.token }
 {{- end }}
 
-{{/*
-Not empty if the installation is new, or has the ConfigMap that a new one gets. The CA outlives a release, as the data
-does. Each lookup is empty without a cluster, and the last one tells that from a first installation.
-*/}}
-{{- define "tribune.hasNewDefaults" -}}
-{{- $name := include "tribune.fullname" . }}
-{{- if lookup "v1" "ConfigMap" .Release.Namespace (print $name "-defaults") }}true
-{{- else if and .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-ca"))) }}
-{{- if lookup "v1" "ServiceAccount" "kube-system" "default" }}true{{ end }}
-{{- end }}
-{{- end }}
-
 {{/* The servers restart when this changes. */}}
 {{- define "tribune.config" -}}
 {{- $name := include "tribune.fullname" . }}
@@ -116,9 +104,6 @@ retry_join       = ["{{ $name }}-servers.{{ .Release.Namespace }}.svc"]
 retry_interval   = "2s"
 next_cluster_key_file = "/etc/tribune/next.key"
 node_meta { tribune-managed-by = "helm" }
-{{- if kindIs "bool" .Values.acquireIgnoresWait | ternary .Values.acquireIgnoresWait (include "tribune.hasNewDefaults" .) }}
-acquire_ignores_wait = true
-{{- end }}
 {{- if (.Values.xds).enabled }}
 ports { xds = 18000 }
 {{- end }}

@@ -129,9 +129,8 @@ async fn acquire_lock(
             _ = repeat.tick() => {
                 let (api, key, id) = (session.api.clone(), key.to_owned(), session.id.clone());
                 requests.spawn(async move {
-                    // Agents of earlier releases know only `wait`.
                     let time = &*duration::format(wait(deadline));
-                    let query = [("acquire", &*id), ("flags", LOCK_FLAGS), ("queue", time), ("wait", time)];
+                    let query = [("acquire", &*id), ("flags", LOCK_FLAGS), ("queue", time)];
                     api.put_key(&key, &query, "").await
                 });
             }

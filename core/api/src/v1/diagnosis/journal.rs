@@ -39,8 +39,6 @@ pub struct Journal {
     pub(super) foreign_authorities: BTreeMap<SocketAddr, Instant>,
     /// A sentence about the heaviest caller of the last minute.
     pub(super) heaviest_caller: Option<String>,
-    /// When each client has last asked for a lock with `wait`, the oldest first.
-    pub(super) lock_waiters: VecDeque<(Instant, String)>,
 }
 
 /// Why the other agents refuse an agent.

@@ -1,6 +1,7 @@
 //! `PUT /v1/kv/:key?acquire=:session&queue=:duration`: a request that waits for a lock.
 //!
-//! Between agents, the duration is always in `wait`, which all releases understand.
+//! A client's `wait` has no effect, as in Consul: some libraries add it to all their requests. Between agents, `wait`
+//! repeats `queue`, so that the request is forwarded like a blocking query.
 
 use std::borrow::Cow;
 
@@ -11,7 +12,6 @@ use tribune_state::txn::Row;
 use tribune_state::{Outcome, Reply};
 
 use crate::endpoint::Kind;
-use crate::plan::Context;
 use crate::wire::error::Error;
 use crate::wire::http::{FENCING_TOKEN, Method, Request, Response};
 use crate::wire::json::Json;
@@ -26,8 +26,6 @@ pub struct LockWait {
     pub caller: Caller,
     /// Whether the client wants indented JSON.
     pub pretty: bool,
-    /// See [`queues_by_wait`].
-    pub is_by_wait: bool,
 }
 
 impl LockWait {
@@ -58,9 +56,9 @@ pub fn lock_response(token: Option<Index>, pretty: bool) -> Response {
 /// The parameters of a request for a lock, with the time for which it may queue in `wait`. `None`: they are right as
 /// they are.
 #[inline]
-pub fn lock_parameters(request: &Request<'_>, context: &Context) -> Option<String> {
+pub fn lock_parameters(request: &Request<'_>) -> Option<String> {
     let [queue, wait] = lock_durations(request)?;
-    if queue == wait || queue.is_none() && !context.acquire_ignores_wait {
+    if queue == wait {
         return None;
     }
     let name = |pair: &str| decode(pair.split('=').next().unwrap_or_default()).into_owned();
@@ -74,11 +72,6 @@ pub fn lock_parameters(request: &Request<'_>, context: &Context) -> Option<Strin
             .collect::<Vec<_>>()
             .join("&"),
     )
-}
-
-/// Whether a request queues only because of `wait`, which some libraries add to all their requests.
-pub fn queues_by_wait(request: &Request<'_>) -> bool {
-    waits_for_lock(request) && lock_durations(request).is_some_and(|[queue, _]| queue.is_none())
 }
 
 /// Whether a request waits for a lock. Agents forward and repeat it like a blocking query.
@@ -96,29 +89,18 @@ fn lock_durations<'a>(request: &Request<'a>) -> Option<[Option<Cow<'a, str>>; 2]
 }
 
 #[test]
-fn queue_replaces_wait_and_the_setting_removes_a_wait_without_it() {
+fn queue_replaces_wait_and_a_wait_without_it_is_removed() {
     let cases = [
-        ("acquire=s", None, None),
-        ("acquire=s&wait=1m", None, Some("acquire=s")),
-        ("w%61it=1m;acquire=s;wait=2m&flags=1", None, Some("acquire=s&flags=1")),
-        (
-            "acquire=s&queue=5s",
-            Some("acquire=s&queue=5s&wait=5s"),
-            Some("acquire=s&queue=5s&wait=5s"),
-        ),
-        (
-            "wait=1m&queue=0&acquire=s",
-            Some("queue=0&acquire=s&wait=0"),
-            Some("queue=0&acquire=s&wait=0"),
-        ),
-        ("acquire=s&queue=5s&wait=5s", None, None),
-        ("release=s&queue=5s&wait=1m", None, None),
+        ("acquire=s", None),
+        ("acquire=s&wait=1m", Some("acquire=s")),
+        ("w%61it=1m;acquire=s;wait=2m&flags=1", Some("acquire=s&flags=1")),
+        ("acquire=s&queue=5s", Some("acquire=s&queue=5s&wait=5s")),
+        ("wait=1m&queue=0&acquire=s", Some("queue=0&acquire=s&wait=0")),
+        ("acquire=s&queue=5s&wait=5s", None),
+        ("release=s&queue=5s&wait=1m", None),
     ];
-    for (query, by_default, if_ignored) in cases {
+    for (query, want) in cases {
         let request = Request::new(Method::Put, "/v1/kv/a", query, bytes::Bytes::new());
-        for (acquire_ignores_wait, want) in [(false, by_default), (true, if_ignored)] {
-            let context = Context { acquire_ignores_wait, ..Context::new("dc1", "n1") };
-            assert_eq!(lock_parameters(&request, &context).as_deref(), want, "{query}");
-        }
+        assert_eq!(lock_parameters(&request).as_deref(), want, "{query}");
     }
 }

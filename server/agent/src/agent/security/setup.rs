@@ -217,10 +217,6 @@ impl Credentials {
         {
             flags.extend((value != default).then(|| format!(" -{flag}={value}")));
         }
-        // The cluster is new, so none of its clients relies on the default.
-        if !config.acquire_ignores_wait {
-            flags += " -hcl=acquire_ignores_wait=true";
-        }
         let mut text = format!(
             "\n==> The cluster is secured. For 24 hours, this command joins another machine:\n\n    \
              tribune agent -join-token={token} {flags} -data-dir={}\n",

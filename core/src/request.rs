@@ -16,6 +16,7 @@ mod exchange;
 #[doc(hidden)]
 pub mod forwarded;
 mod local_read;
+pub mod rebinding;
 #[doc(hidden)]
 pub mod relay;
 

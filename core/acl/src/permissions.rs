@@ -87,6 +87,11 @@ impl Permissions {
         resources.iter().all(|it| Access::Read <= self.least(*it, b""))
     }
 
+    /// Whether no object of this resource may be read.
+    pub fn reads_no(&self, resource: Resource) -> bool {
+        self.most(resource, b"") == Access::Deny
+    }
+
     /// The access to the object `name`. Resources without names ignore it.
     pub fn access(&self, resource: Resource, name: &[u8]) -> Access {
         self.decide(resource, |it| it.access(name))

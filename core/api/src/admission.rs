@@ -21,6 +21,8 @@ pub struct HttpAdmission {
     pub writers: Vec<Network>,
     /// Further names under which browsers may reach this agent, in lower case: `http_config.allowed_hosts`.
     pub hosts: Vec<String>,
+    /// The names and domains of this node and its machine, in the same form.
+    pub own_hosts: Vec<String>,
     /// The origin whose pages may use the API, or `*`: the configured `Access-Control-Allow-Origin`.
     pub other_origin: Option<String>,
     /// The URL path of the web interface, which starts and ends with a slash. `None`: it is disabled.

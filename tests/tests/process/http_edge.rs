@@ -5,7 +5,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question};
+use tribune_tests::network::Network;
 
 /// Sends `bytes`, and reads until the agent closes the connection or sends nothing for a while.
 fn send(agent: &Agent, bytes: &[u8]) -> String {
@@ -184,17 +186,67 @@ fn health_is_a_single_word_for_clients_that_accept_text() {
 #[test]
 #[ignore = "use .ci/run processes"]
 fn pages_of_other_sites_can_neither_write_nor_rebind_their_name() {
-    let agent = Agent::start(&["-dev", "-hcl", r#"http_config { allowed_hosts = ["UI.corp"] }"#]);
+    let agent =
+        Agent::start(&["-dev", "-hcl", r#"http_config { allowed_hosts = ["UI.example.com"] }"#]);
     for (line, headers, status) in [
         ("PUT /v1/kv/a", "Host: localhost\r\nSec-Fetch-Site: cross-site", 403),
         ("PUT /v1/kv/a", "Host: localhost\r\nOrigin: http://evil", 403),
-        ("GET /v1/kv/a?token=x", "Host: evil\r\nAccept-Language: ä", 403),
-        ("GET /ui/dc1/services", "Host: evil\r\nUser-Agent: Mozilla/5.0 Gecko", 403),
-        ("GET /v1/kv/a", "Host: ui.corp:8500\r\nAccept-Language: en", 404),
+        ("GET /v1/kv/a?token=x", "Host: evil.example\r\nAccept-Language: ä", 403),
+        ("GET /ui/dc1/services", "Host: evil.example\r\nUser-Agent: Mozilla/5.0 Gecko", 403),
+        ("GET /v1/kv/a", "Host: ui.example.com:8500\r\nAccept-Language: en", 404),
     ] {
         let request = format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
         let answer = send(&agent, request.as_bytes());
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}{answer}");
+    }
+}
+
+/// The status of a browser's request for the leader under the name `host`, from an address other than loopback.
+fn status_for_browser(agent: &Agent, host: &str, more: &str) -> String {
+    let browser = "Accept-Language: en\r\nConnection: close";
+    let request =
+        format!("GET /v1/status/leader HTTP/1.1\r\nHost: {host}:8500\r\n{more}{browser}\r\n\r\n");
+    send(agent, request.as_bytes())[9..12].to_owned()
+}
+
+#[test]
+#[ignore = "needs root and ip: use .ci/run processes"]
+fn a_browser_on_another_machine_needs_an_own_name_of_an_open_agent() {
+    let network = Network::create(1);
+    let bind = format!("-bind={}", network.places[0].ip);
+    let mut agent =
+        Agent::prepare_at(network.places[0].clone(), "n1.example.org", &["-dev", &bind]);
+    agent.spawn();
+    agent.wait_until_ready();
+    assert_eq!(status_for_browser(&agent, "other.example", ""), "403");
+    assert_eq!(status_for_browser(&agent, "other.example", "X-Consul-Token: x\r\n"), "403");
+    for host in ["10.1.2.3", "consul", "ui.internal", "consul.service.consul", "n1.example.org"] {
+        assert_eq!(status_for_browser(&agent, host, ""), "200", "{host}");
+    }
+    let through_https = "Sec-Fetch-Site: same-origin\r\n";
+    assert_eq!(status_for_browser(&agent, "other.example", through_https), "200");
+    let program =
+        b"GET /v1/status/leader HTTP/1.1\r\nHost: other.example\r\nConnection: close\r\n\r\n";
+    assert!(send(&agent, program).starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+#[ignore = "needs root and ip: use .ci/run processes"]
+fn a_browser_may_use_any_name_while_it_gets_nothing_without_a_token() {
+    let network = Network::create(4);
+    let all = Datacenter::start_at(Mode::Secure, &network.places, |_| {});
+    let signed_in = format!("X-Consul-Token: {}\r\n", all.client.token.as_ref().unwrap());
+    for agent in all.agents() {
+        assert_eq!(status_for_browser(agent, "other.example", ""), "200");
+    }
+    all.client.run(&["acl", "token", "update", "-id=anonymous", "-service-identity=web"]);
+    for agent in all.agents() {
+        for token in ["", "X-Consul-Token: anonymous\r\n"] {
+            eventually("the name is refused", || {
+                status_for_browser(agent, "other.example", token) == "403"
+            });
+        }
+        assert_eq!(status_for_browser(agent, "other.example", &signed_in), "200");
     }
 }
 

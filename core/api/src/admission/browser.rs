@@ -26,6 +26,10 @@ pub struct Sender<'a> {
     pub user_agent: Option<&'a str>,
 }
 
+/// No registry gives out names in these domains.
+const PRIVATE_NAMES: [&str; 8] =
+    ["*.localhost", "*.internal", "*.local", "*.home.arpa", "*.test", "*.corp", "*.home", "*.lan"];
+
 impl HttpAdmission {
     /// Checks that no page of another site has sent the request. A token is no excuse: without access control,
     /// any text counts as one.
@@ -58,6 +62,13 @@ impl HttpAdmission {
         Ok(())
     }
 
+    /// The name under which a browser has reached this agent, if another site may own it. The page then gets all that a
+    /// request without a token gets. A certificate rules that out, and browsers send `Sec-Fetch-Site` if a proxy has one.
+    pub fn foreign_host<'a>(&self, sender: &Sender<'a>) -> Option<&'a str> {
+        let host = without_port(sender.host?);
+        (sender.is_browser() && sender.site.is_none() && !self.is_own_host(host)).then_some(host)
+    }
+
     /// Adds the headers that a provider of feature flags needs in a page of the other origin.
     #[inline]
     pub fn invite(&self, request: &Request<'_>, response: &mut Response) {
@@ -84,8 +95,10 @@ impl HttpAdmission {
         let matches = |pattern: &str| {
             pattern.strip_prefix('*').map_or(pattern == host, |it| host.ends_with(it))
         };
-        let patterns = self.hosts.iter().map(String::as_str);
-        host.parse::<IpAddr>().is_ok() || patterns.chain(["localhost", "*.localhost"]).any(matches)
+        let patterns = self.hosts.iter().chain(&self.own_hosts).map(String::as_str);
+        host.parse::<IpAddr>().is_ok()
+            || !host.contains('.')
+            || patterns.chain(PRIVATE_NAMES).any(matches)
     }
 }
 
@@ -130,15 +143,17 @@ mod tests {
     #[test]
     fn browsers_must_use_an_address_or_an_allowed_name() {
         let open = HttpAdmission::default();
-        let listed = HttpAdmission { hosts: vec!["*.corp".to_owned()], ..open.clone() };
+        let listed = HttpAdmission { hosts: vec!["*.example.com".to_owned()], ..open.clone() };
         for (admission, from, host, want) in [
             (&open, "::1", "[::1]:8500", true),
             (&open, "::1", "LocalHost.:8500", true),
+            (&open, "::1", "consul:8500", true),
+            (&open, "::1", "tribune.svc.cluster.local", true),
             (&open, "::1", "localhost.evil:8500", false),
             (&open, "::ffff:127.0.0.1", "127.0.0.1.evil", false),
-            (&open, "10.0.0.1", "a.corp", true),
-            (&listed, "::1", "a.corp:80", true),
-            (&listed, "10.0.0.1", "evilcorp", false),
+            (&open, "10.0.0.1", "a.example.com", true),
+            (&listed, "::1", "a.example.com:80", true),
+            (&listed, "10.0.0.1", "evilexample.com", false),
         ] {
             let browser = Sender { host: Some(host), language: Some("*"), ..Sender::default() };
             assert_eq!(admits(admission, Get, from, browser), want, "{host}");

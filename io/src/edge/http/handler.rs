@@ -17,6 +17,7 @@ use tribune_api::v1::dns;
 use tribune_api::{acl, cached, flags, traffic};
 use tribune_base::secret::Secret;
 use tribune_core::admission::Origin;
+use tribune_core::request::rebinding::Exposure;
 use tribune_core::request::relay;
 
 use super::head::{Field, Head};
@@ -44,6 +45,7 @@ struct Client {
     address: SocketAddr,
     /// Whether its connection is one of those that are kept for operators.
     is_spare: bool,
+    has_tls: bool,
     /// Whether the traffic of the agent has its body already.
     is_body_counted: bool,
 }
@@ -53,6 +55,7 @@ pub(super) fn handle(
     request: http::Request<Incoming>,
     from: SocketAddr,
     is_spare: bool,
+    has_tls: bool,
     api: Arc<Api>,
 ) -> ResponseFuture {
     let (parts, mut body) = request.into_parts();
@@ -96,7 +99,8 @@ pub(super) fn handle(
         let is_read = matches!(payload, Payload::Read(_));
         // Other bodies mean nothing. They are read only because the next request comes after them.
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
-        let client = Client { address: from, is_spare, is_body_counted: upload.take().is_some() };
+        let client =
+            Client { address: from, is_spare, has_tls, is_body_counted: upload.take().is_some() };
         let (answer, head) = match &payload {
             Payload::Read(body) if route.changes(head.method) && !may_wait => {
                 let (len, own_api) = (body.len() + head.len(), Arc::clone(&api));
@@ -119,6 +123,14 @@ pub(super) fn handle(
         Ok(response::of(answer, &head, headers, &api))
     });
     ResponseFuture { response, may_wait }
+}
+
+async fn is_exposed(request: &Request<'_>, api: &Api) -> bool {
+    let exposure = Exposure::of(request, &api.agent.view(), api.agent.now());
+    match exposure {
+        Exposure::Known(is_exposed) => is_exposed,
+        Exposure::Ask(call) => Exposure::of_reply(&api.agent.submit(*call).await),
+    }
 }
 
 fn is_relayed(head: &Head, route: &Route, body_len: Option<u64>, api: &Api) -> bool {
@@ -210,6 +222,11 @@ async fn respond(
                 return Err(*error);
             }
             admission.admit_sender(&request, &sender)?;
+            if let Some(host) = admission.foreign_host(&sender).filter(|_| !client.has_tls)
+                && Box::pin(is_exposed(&request, api)).await
+            {
+                return Err(Error::UnknownHost(host.to_owned()));
+            }
             admission.admit(&request)?;
             if let Payload::Backup(backup) = payload {
                 return Ok(Box::pin(restore::restore(&request, backup, api)).await.into());

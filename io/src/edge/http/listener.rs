@@ -75,7 +75,7 @@ fn run<L: Listener<Stream: Stream>>(
     stop: watch::Receiver<bool>,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let thread = api.agent.shared().edge.agent_thread.get().cloned();
-    let serve = move |stream| serve(stream, from, admitted, api, stop);
+    let serve = move |stream| serve(stream, from, L::HAS_TLS, admitted, api, stop);
     match (L::into_tcp(stream), thread) {
         (Ok(stream), Some(thread)) => {
             Box::pin(async move { thread.run(stream, |it| serve(Box::pin(it))).await })
@@ -89,12 +89,13 @@ fn run<L: Listener<Stream: Stream>>(
 pub(super) async fn serve(
     stream: Pin<Box<dyn Stream>>,
     from: SocketAddr,
+    has_tls: bool,
     admitted: Result<bool, Refusal>,
     api: Arc<Api>,
     stop: watch::Receiver<bool>,
 ) {
     let handler = &|request, is_spare| match admitted {
-        Ok(_) => handle(request, from, is_spare, Arc::clone(&api)),
+        Ok(_) => handle(request, from, is_spare, has_tls, Arc::clone(&api)),
         Err(Refusal::Address) => refusal(StatusCode::TOO_MANY_REQUESTS, OF_ADDRESS),
         Err(Refusal::Agent) => refusal(StatusCode::SERVICE_UNAVAILABLE, OF_AGENT),
     };

@@ -35,6 +35,7 @@ pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Confi
     let settings = &tls::with_secure_defaults(&settings);
     let mut checker = Checker { settings, host, problems, warnings };
     let mut config = checker.config(dev);
+    config.http.admission.own_hosts = own_hosts(&config, &host.name);
     checker.try_definitions(&config);
     checker.check_tls(&mut config);
     if settings.flag("acquire_ignores_wait") == Some(false) {
@@ -42,6 +43,19 @@ pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Confi
     }
     config.warnings = checker.warnings;
     if checker.problems.is_empty() { Ok(config) } else { Err(checker.problems) }
+}
+
+/// The names that belong to the operator: those of the node and the machine, the machine's domain, and the DNS domains.
+fn own_hosts(config: &Config, machine: &str) -> Vec<String> {
+    // The parent of `example.com` is no domain of the operator.
+    let parent = machine.split_once('.').map(|it| it.1).filter(|it| it.contains('.'));
+    let mut hosts = vec![config.node_name.to_lowercase(), machine.to_lowercase()];
+    for domain in
+        [Some(&*config.dns.domain), config.dns.alt_domain.as_deref(), parent].into_iter().flatten()
+    {
+        hosts.push(format!("*.{}", domain.trim_matches('.').to_lowercase()));
+    }
+    hosts
 }
 
 impl Checker<'_> {

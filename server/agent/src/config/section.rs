@@ -280,6 +280,7 @@ impl Checker<'_> {
                 blocked: settings.texts("http_config.block_endpoints"),
                 writers,
                 hosts: self.allowed_hosts(),
+                own_hosts: Vec::new(),
                 other_origin,
                 ui: None,
             },

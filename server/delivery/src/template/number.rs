@@ -22,7 +22,8 @@ pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
         ),
         _ => (text.parse().ok().filter(fits).map(Value::Float), "a number"),
     };
-    value.ok_or_else(|| format!("{:?} is not {kind}", text.chars().take(40).collect::<String>()))
+    // The text may be a secret, and errors reach the log and the reports.
+    value.ok_or_else(|| format!("the text is not {kind}"))
 }
 
 /// The second argument is the left operand, so that it can come from a pipeline.

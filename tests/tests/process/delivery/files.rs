@@ -100,7 +100,7 @@ fn a_bad_value_leaves_the_old_file_and_runs_no_command() {
     let running = place.spawn("template -config=settings.hcl", &[]);
     place.expect("runs", "\n");
     for (value, error) in
-        [("x", r#"line 2: parseInt: "x" is not an integer"#), ("13", "exit status 1\n13")]
+        [("x", "line 2: parseInt: the text is not an integer"), ("13", "exit status 1\n13")]
     {
         agent.put("/v1/kv/port", value);
         running.expect(error);

@@ -1,6 +1,7 @@
 //! Turns the keys under some prefixes, and services, into the variables of a program.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -9,6 +10,7 @@ use serde_json::Value;
 use crate::data::Data;
 use crate::naming;
 use crate::source::Source;
+use crate::template::instances;
 use crate::template::rows::{items, text};
 use crate::template::text::each_letter;
 use crate::template::value::to_bytes;
@@ -38,8 +40,12 @@ pub(crate) struct Prefix {
 pub(crate) struct Service {
     pub(crate) source: Source,
     pub(crate) tag: Option<String>,
+    /// The statuses of the instances that it may choose, as in a template.
+    pub(crate) statuses: &'static [&'static str],
     /// One for each of [`FIELDS`].
     pub(crate) formats: Vec<String>,
+    /// The row of the instance that the variables have.
+    pub(crate) chosen: RefCell<Option<Value>>,
 }
 
 /// The variables of a service, with their fields in the API.
@@ -47,16 +53,34 @@ pub(crate) const FIELDS: [(&str, &str); 5] =
     [("id", "ID"), ("name", "Service"), ("address", "Address"), ("tag", "Tags"), ("port", "Port")];
 
 impl Service {
-    /// The names and values for its last instance in the catalog, healthy or not.
+    /// Chooses the last usable instance. The chosen one stays while it is usable, or no other one is, because a change
+    /// restarts the program.
+    fn choose(&self, data: &Data) -> Result<(), String> {
+        let Some(answer) = data.answer(&self.source) else { return Ok(()) };
+        let tag = self.tag.as_deref().unwrap_or_default();
+        let usable = instances::select(items(&answer.value), tag, self.statuses, &answer.kept);
+        let usable =
+            BTreeSet::from_iter(usable.iter().map(|it| [text(it, "Node"), text(it, "ID")]));
+        let mut rows: Vec<Value> =
+            serde_json::from_str(&answer.text).map_err(|it| it.to_string())?;
+        rows.retain(|it| usable.contains(&node_and_id(it)));
+        if rows.is_empty() {
+            return data.confirm_empty(&self.source);
+        }
+        let mut chosen = self.chosen.borrow_mut();
+        let same = chosen
+            .as_ref()
+            .and_then(|old| rows.iter().find(|it| node_and_id(it) == node_and_id(old)));
+        *chosen = same.or_else(|| rows.last()).cloned();
+        Ok(())
+    }
+
+    /// The names and values for the chosen instance.
     fn pairs(&self, data: &Data) -> Result<Vec<(String, String)>, String> {
-        let answer = data.answer(&self.source).map_or("[]", |it| &it.text);
-        let rows: Vec<Value> = serde_json::from_str(answer).map_err(|it| it.to_string())?;
-        let has_tag = |instance: &&Value| {
-            let mut tags = instance["Tags"].as_array().into_iter().flatten();
-            self.tag.as_ref().is_none_or(|tag| tags.any(|it| plain(it).eq_ignore_ascii_case(tag)))
-        };
-        let Some(instance) = rows.iter().map(|it| &it["Service"]).rfind(has_tag) else {
-            return data.confirm_empty(&self.source).map(|()| Vec::new());
+        self.choose(data)?;
+        let chosen = self.chosen.borrow();
+        let Some(instance) = chosen.as_ref().map(|it| &it["Service"]) else {
+            return Ok(Vec::new());
         };
         let service = plain(&instance["Service"]);
         let pair = |((key, field), format): ((&str, &str), &String)| {
@@ -67,6 +91,10 @@ impl Service {
         };
         FIELDS.into_iter().zip(&self.formats).map(pair).collect()
     }
+}
+
+fn node_and_id(row: &Value) -> [&str; 2] {
+    [&row["Node"]["Node"], &row["Service"]["ID"]].map(|it| it.as_str().unwrap_or_default())
 }
 
 /// A list is sorted, and joined by commas.
@@ -99,7 +127,8 @@ impl Variables {
         Rendering { result, used }
     }
 
-    /// Names the prefixes without keys, which may be misspelt, and the keys whose names `-sanitize` destroys.
+    /// Names the prefixes without keys, which may be misspelt, the keys whose names `-sanitize` destroys, and the
+    /// services that give no variables.
     pub(crate) fn warnings(&self, data: &Data) -> Vec<String> {
         let mut warnings = Vec::new();
         for Prefix { source, .. } in &self.prefixes {
@@ -115,6 +144,15 @@ impl Variables {
                 warnings.push(format!(
                     "-sanitize keeps only ASCII letters and digits, so {key:?} becomes {}. Rename such keys",
                     self.name(key)
+                ));
+            }
+        }
+        for Service { source, chosen, .. } in &self.services {
+            if chosen.borrow().is_none()
+                && data.answer(source).is_some_and(|it| !items(&it.value).is_empty())
+            {
+                warnings.push(format!(
+                    "{source} has no usable instance. To take a failing one, add |any to its query"
                 ));
             }
         }

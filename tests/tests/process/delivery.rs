@@ -5,6 +5,7 @@ mod apply;
 mod checkout;
 mod files;
 mod haproxy;
+mod instances;
 mod meaning;
 mod outage;
 mod program;

@@ -1,5 +1,6 @@
 //! The blocks `prefix` and `service`: the variables that are delivered.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use super::block::{Block, Taken};
@@ -76,12 +77,16 @@ fn named_twice(source: &Source) -> String {
 
 fn service(mut block: Block) -> Result<Service, String> {
     let query = block.text("query")?.unwrap_or_default();
-    let (rest, near) = query.split_once('~').unwrap_or((&query, ""));
+    let (query, statuses) = match query.strip_suffix("|any") {
+        Some(query) => (query, &["any"][..]),
+        None => (&*query, &["passing", "warning"][..]),
+    };
+    let (rest, near) = query.split_once('~').unwrap_or((query, ""));
     let name = rest.split(['@', '?']).next().unwrap_or_default();
     let (tag, name) =
         name.rsplit_once('.').map_or((None, name), |it| (Some(it.0.to_owned()), it.1));
     if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it)) {
-        return Err(block.error("query", "expected [tag.]name[@datacenter][~node]"));
+        return Err(block.error("query", "expected [tag.]name[@datacenter][~node][|any]"));
     }
     let source =
         Source::parse(rest, |_| What::Health { service: name.to_owned(), near: near.to_owned() })?;
@@ -92,7 +97,7 @@ fn service(mut block: Block) -> Result<Service, String> {
         formats.push(given.unwrap_or_else(|| "{{ service }}/{{ key }}".to_owned()));
     }
     block.finish("", &mut Vec::new())?;
-    Ok(Service { source, tag, formats })
+    Ok(Service { source, tag, statuses, formats, chosen: RefCell::default() })
 }
 
 /// Takes the format of a name, and tries it with `sample`.

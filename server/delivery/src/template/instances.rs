@@ -9,7 +9,7 @@ use super::rows::{get, items, text};
 use crate::kept::Kept;
 
 /// Those of `all` that have one of the `statuses`, and the tag or the named port. Kept ones count as passing.
-pub(super) fn select(all: &[Value], tag: &str, statuses: &[&str], kept: &Kept) -> Vec<Value> {
+pub(crate) fn select(all: &[Value], tag: &str, statuses: &[&str], kept: &Kept) -> Vec<Value> {
     let is_kept = |it: &Value| kept.contains(text(it, "Node"), text(it, "ID"));
     // A mass failure keeps only critical instances.
     let fails_open = all.iter().any(|it| is_kept(it) && text(it, "Status") == "warning");

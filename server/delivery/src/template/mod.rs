@@ -2,7 +2,7 @@
 
 mod collection;
 mod expression;
-mod instances;
+pub(crate) mod instances;
 mod lookup;
 mod maps;
 mod member;

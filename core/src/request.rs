@@ -125,8 +125,12 @@ impl<A: Answers> Arrival<'_, A> {
         if let Some(query) = &kv::lock_parameters(request) {
             return self.begin(&Request { query, ..request.clone() }, attempt, new_id);
         }
-        if matches!(self.from, Some(Recipient::Datacenter(_)))
+        if self.view.is_server
             && let Some(refusal) = SourceCluster::refusal(request.query, &self.view.snapshot)
+            && !matches!(
+                self.plan(request, &attempt.route_of(request), &Caller::UNRESTRICTED),
+                Plan::Remote(_)
+            )
         {
             // A server that has just started knows its cluster once it has caught up.
             let waits = self.view.snapshot.founded().is_none() && !self.is_confirmed(attempt);

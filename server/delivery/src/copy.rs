@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_base::secret::Digest;
+use tribune_base::time::WallTime;
 use tribune_client::describe;
 
 use crate::data::{Answer, Data, Part};
@@ -37,6 +38,8 @@ struct Stored {
 struct StoredPart {
     place: Place,
     index: u64,
+    #[serde(default)]
+    founded: u64,
     answers: Vec<(What, String)>,
 }
 
@@ -69,7 +72,12 @@ impl CopyFile {
         }
         let part = |(place, part): (&Place, &Arc<Part>)| {
             let answers = part.answers.iter().map(|(what, it)| (what.clone(), it.text.to_string()));
-            StoredPart { place: place.clone(), index: part.index, answers: answers.collect() }
+            StoredPart {
+                place: place.clone(),
+                index: part.index,
+                founded: part.founded.0,
+                answers: answers.collect(),
+            }
         };
         let stored = Stored { version: VERSION, parts: data.0.iter().map(part).collect() };
         let path = &self.file.path;
@@ -114,8 +122,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Data, String> {
         return Err(format!("it has the format {} of a later release", stored.version));
     }
     let mut parts = BTreeMap::new();
-    for StoredPart { place, index, answers } in stored.parts {
-        let mut part = Part { index, ..Part::default() };
+    for StoredPart { place, index, founded, answers } in stored.parts {
+        let mut part = Part { index, founded: WallTime(founded), ..Part::default() };
         for (what, text) in answers {
             part.answers
                 .insert(what.clone(), Answer::new(&what, &without_neighbours(&what, text)?)?);

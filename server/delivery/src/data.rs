@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gotmpl::Value;
 use tribune_api::delivery;
+use tribune_base::time::WallTime;
 
 use crate::kept::Kept;
 use crate::source::{Place, Source, What};
@@ -24,6 +25,8 @@ pub(crate) struct Part {
     pub(crate) outage: Option<Outage>,
     /// The index at which the keys were first read as they are now.
     pub(crate) index: u64,
+    /// When the cluster was founded that the keys are from. Zero: the servers do not say.
+    pub(crate) founded: WallTime,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -76,8 +76,8 @@ pub(crate) struct Delivery {
     /// The last good copy with its age, until the cluster has answered for all sources.
     copy: Option<(Data, Duration)>,
     started: Instant,
-    /// The places whose outage is in the log.
-    outages: BTreeSet<Place>,
+    /// The places whose outage is in the log, each with the errors that are there.
+    outages: BTreeMap<Place, BTreeSet<String>>,
     uses_copy: bool,
     /// Whether systemd was told that all outputs exist.
     is_ready: bool,
@@ -120,12 +120,16 @@ impl Delivery {
         let owed = marks(&settings).filter(|it| it.1.is_set());
         owed.for_each(|it| progress.owe(it.0, Instant::now()));
         Self {
-            feed: Feed::new(api.clone(), settings.feed.clone()),
+            feed: Feed::new(
+                api.clone(),
+                settings.feed.clone(),
+                copy.as_ref().map(|it| it.0.clone()).unwrap_or_default(),
+            ),
             progress,
             rendered: settings.outputs.iter().map(|_| Rendered::default()).collect(),
             has_new_sources: false,
             started: Instant::now(),
-            outages: BTreeSet::new(),
+            outages: BTreeMap::new(),
             uses_copy: false,
             is_ready: false,
             has_program: false,
@@ -146,6 +150,7 @@ impl Delivery {
         (next.versions, next.installed, next.has_program) =
             (self.versions, self.installed, self.has_program);
         next.progress.inherit(&self.progress);
+        next.feed.inherit(&self.feed);
         for output in &next.settings.outputs {
             let earlier = self.settings.outputs.iter().find(|it| it.name == output.name);
             if let (Form::File(new, _), Some(Form::File(old, _))) =
@@ -242,11 +247,19 @@ impl Delivery {
     fn log_outages(&mut self, live: &Data) {
         for (place, part) in &live.0 {
             match &part.outage {
-                Some(outage) if self.outages.insert(place.clone()) => {
+                Some(outage)
+                    if self
+                        .outages
+                        .entry(place.clone())
+                        .or_default()
+                        .insert(outage.error.clone()) =>
+                {
                     Level::Warn.log(format!("no answer, trying again: {}", outage.error));
                     self.log_hint(Some(&outage.error));
                 }
-                None if self.outages.remove(place) => Level::Warn.log("the agent answers again"),
+                None if self.outages.remove(place).is_some() => {
+                    Level::Warn.log("the agent answers again")
+                }
                 _ => {}
             }
         }

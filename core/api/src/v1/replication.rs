@@ -89,7 +89,7 @@ pub struct PrefixStatus {
     pub last_error: String,
 }
 
-/// The cluster that answers for the source datacenter.
+/// The cluster that answers for the source datacenter of a replica, or of `tribune template` and `tribune env`.
 ///
 /// A request names the cluster that it expects. Another one answers with the status 409 and with its own name, so no
 /// rows of an unknown cluster arrive. Earlier releases ignore the parameter.
@@ -102,14 +102,18 @@ pub struct SourceCluster {
 }
 
 impl SourceCluster {
+    /// The parameter with the expected [`founded`](Self::founded).
+    pub const PARAMETER: &str = "tribune-founded";
+
     /// The same request, only for the cluster that was founded then. `None`: the caller does not know it yet.
     pub fn expect(request: &OwnedRequest, founded: Option<WallTime>) -> OwnedRequest {
-        request.for_next(&format!("{EXPECTED}{}", founded.unwrap_or_default().0))
+        request.for_next(&format!("{}={}", Self::PARAMETER, founded.unwrap_or_default().0))
     }
 
     /// The response of a server with this state, if the request with this query expects another cluster.
     pub fn refusal(query: &str, state: &Snapshot) -> Option<Response> {
-        let expected = query.split('&').find_map(|it| it.strip_prefix(EXPECTED))?;
+        let expected =
+            query.split('&').find_map(|it| it.strip_prefix(Self::PARAMETER)?.strip_prefix('='))?;
         let Some(founded) = state.founded() else { return Some(Error::NoClusterLeader.into()) };
         let text = || format!("{} {}", founded.0, state.restored_at() != Index(0));
         (expected.parse() != Ok(founded.0)).then(|| Response::text(409, text()))
@@ -125,8 +129,6 @@ impl SourceCluster {
         })
     }
 }
-
-const EXPECTED: &str = "tribune-founded=";
 
 /// The request for all keys with `prefix`. It waits up to `wait` for an index greater than `index`;
 /// zero: it does not wait.

@@ -5,6 +5,7 @@
 
 mod plan;
 pub(crate) mod read;
+mod rebuilt;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
+use tribune_api::replication::SourceCluster;
 use tribune_base::backoff::Backoff;
+use tribune_base::time::WallTime;
 use tribune_client::ApiClient;
 use tribune_client::follow::{BlockingQuery, ChangeStream};
 use tribune_client::retry::Retry;
@@ -24,7 +27,7 @@ use crate::data::{Answer, Data, Outage, Part};
 use crate::log::Level;
 use crate::source::{Place, Source, What};
 use plan::{Plan, Stream, Uses};
-use read::{Failure, Reader};
+use read::{Failure, Keys, Reader};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -41,6 +44,8 @@ pub(crate) struct Feed {
     places: BTreeMap<Place, (Rc<Shared>, Task)>,
     pub(crate) data: watch::Receiver<Data>,
     sender: watch::Sender<Data>,
+    /// What was delivered before this feed began.
+    earlier: Data,
 }
 
 /// What the tasks of one place share.
@@ -68,9 +73,16 @@ impl Shared {
 }
 
 impl Feed {
-    pub(crate) fn new(api: ApiClient, options: Options) -> Self {
+    pub(crate) fn new(api: ApiClient, options: Options, earlier: Data) -> Self {
         let (sender, data) = watch::channel(Data::default());
-        Self { api, options, places: BTreeMap::new(), data, sender }
+        Self { api, options, places: BTreeMap::new(), data, sender, earlier }
+    }
+
+    /// Takes over what the feed before a reload has delivered.
+    pub(crate) fn inherit(&mut self, old: &Self) {
+        self.earlier.0.extend(old.earlier.0.clone());
+        let read = old.data.borrow().0.clone();
+        self.earlier.0.extend(read.into_iter().filter(|it| it.1.founded != WallTime(0)));
     }
 
     /// Replaces the wanted sources.
@@ -107,6 +119,7 @@ impl Feed {
             options: self.options.clone(),
             shared: Rc::clone(&shared),
             part: Part::default(),
+            earlier: self.earlier.0.get(&place).cloned(),
             streams: BTreeMap::new(),
             queries: BTreeMap::new(),
             has_met_leader: false,
@@ -124,6 +137,8 @@ struct Follower {
     options: Options,
     shared: Rc<Shared>,
     part: Part,
+    /// What was delivered before, until `part` has keys.
+    earlier: Option<Arc<Part>>,
     streams: BTreeMap<(Stream, Uses), Task>,
     /// Blocking queries for the services whose answers [depend on keeping](Answer::depends_on_keeping).
     queries: BTreeMap<What, Task>,
@@ -202,7 +217,7 @@ impl Follower {
     async fn read(&mut self, keys: &[What], others: &[(What, Option<u64>)]) -> Result<(), String> {
         self.reader.hiding.clear();
         if !keys.is_empty() {
-            let (index, answers) = self.reader.keys(keys).await?;
+            let (index, answers) = self.read_keys(keys).await?;
             for (prefix, folder) in &self.reader.neighbours {
                 if self.warned.insert(prefix.clone()) {
                     Level::Warn.log(format!(
@@ -227,6 +242,34 @@ impl Follower {
             self.store(what.clone(), answer);
         }
         Ok(())
+    }
+
+    /// Another cluster that lacks the delivered keys counts as down, until it has restored a backup or has keys there.
+    async fn read_keys(&mut self, keys: &[What]) -> Result<(u64, Keys), String> {
+        let earlier = self.earlier.as_deref().unwrap_or(&self.part);
+        let (reader, is_known) = (&mut self.reader, earlier.founded != WallTime(0));
+        reader.cluster = SourceCluster { founded: earlier.founded, is_restored: false };
+        let mut read = reader.keys(keys).await?;
+        // The cache of a client agent does not say which cluster it is from.
+        if is_known
+            && rebuilt::emptied_folder(earlier, &read.1).is_some()
+            && reader.max_stale.take().is_some()
+        {
+            read = reader.keys(keys).await?;
+        }
+        let SourceCluster { founded, is_restored } = reader.cluster;
+        if is_known
+            && founded != earlier.founded
+            && !is_restored
+            && let Some(folder) = rebuilt::emptied_folder(earlier, &read.1)
+        {
+            return Err(format!(
+                "the servers have another cluster, founded {founded}, without the keys in {folder:?}. Restore its \
+                 backup, or write them. To go on without them, delete the last good copy and start this command again"
+            ));
+        }
+        (self.part.founded, self.earlier) = (founded, None);
+        Ok(read)
     }
 
     /// Returns whether the answer is new.

@@ -10,6 +10,9 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use tribune_api::http::Response;
+use tribune_api::replication::SourceCluster;
+use tribune_base::time::WallTime;
 use tribune_client::connection::Connection;
 use tribune_client::hidden::{Hidden, KnownKeys, Listed};
 use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
@@ -31,6 +34,8 @@ pub(crate) struct Reader {
     pub(super) hiding: BTreeSet<What>,
     /// The index of the last answer for each service.
     pub(super) indexes: BTreeMap<What, u64>,
+    /// The cluster from which it expects keys. It becomes the one that answers.
+    pub(super) cluster: SourceCluster,
     /// By prefix.
     known: BTreeMap<What, KnownKeys>,
     /// Whether the servers lack the verb `get-or-empty`, as those of Consul 1.8 do.
@@ -71,6 +76,7 @@ impl Reader {
             neighbours: Vec::new(),
             hiding: BTreeSet::new(),
             indexes: BTreeMap::new(),
+            cluster: SourceCluster { founded: WallTime(0), is_restored: false },
             known: BTreeMap::new(),
             lacks_verb: false,
             absent_at: None,
@@ -197,7 +203,7 @@ impl Reader {
             json!({ "KV": { "Verb": verb, "Key": it.path() } })
         };
         let body = keys.iter().map(operation).collect::<Value>().to_string();
-        let reply = self.request(&Method::PUT, "/v1/txn", &[], body.into()).await?;
+        let reply = self.request_keys(&Method::PUT, "/v1/txn", &[], body.into()).await?;
         self.lacks_verb |=
             reply.status != 200 && String::from_utf8_lossy(&reply.body).contains("unknown KV verb");
         let index = reply.index.unwrap_or_default();
@@ -207,7 +213,7 @@ impl Reader {
     }
 
     async fn key(&mut self, key: &str, rows: &mut Rows) -> Result<u64, Failure> {
-        let reply = self.get(&kv::path(key), &[]).await?;
+        let reply = self.request_keys(&Method::GET, &kv::path(key), &[], Bytes::new()).await?;
         let index = reply.index;
         if reply.status != 404 || index.is_none() {
             rows.add(reply.json::<Vec<Row>>()?);
@@ -216,7 +222,9 @@ impl Reader {
     }
 
     async fn prefix(&mut self, prefix: &str, rows: &mut Rows) -> Result<u64, Failure> {
-        let reply = self.get(&kv::path(prefix), &[("recurse", "")]).await?;
+        let reply = self
+            .request_keys(&Method::GET, &kv::path(prefix), &[("recurse", "")], Bytes::new())
+            .await?;
         let index = reply.index.unwrap_or_default();
         let mut hidden = self.api.hidden_in(&reply);
         rows.may_hide |= hidden != Hidden::No;
@@ -411,6 +419,26 @@ impl Reader {
 
     async fn get(&mut self, path: &str, query: &[(&str, &str)]) -> Result<Reply, Failure> {
         self.request(&Method::GET, path, query, Bytes::new()).await
+    }
+
+    /// Sends a request that only the expected cluster answers. If another one refuses it, that one is expected.
+    async fn request_keys(
+        &mut self,
+        method: &Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Reply, Failure> {
+        for _ in 0..2 {
+            let founded = self.cluster.founded.0.to_string();
+            let query = [query, &[(SourceCluster::PARAMETER, &founded)]].concat();
+            let reply = self.request(method, path, &query, body.clone()).await?;
+            match SourceCluster::of_refusal(&Response::text(reply.status, reply.body.clone())) {
+                Some(cluster) => self.cluster = cluster,
+                None => return Ok(reply),
+            }
+        }
+        Err(Failure::Outage("the servers belong to different clusters".to_owned()))
     }
 
     async fn request(

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use tribune_tests::agent::Agent;
+use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::delivery::Workplace;
 
@@ -42,6 +42,48 @@ fn programs_start_from_the_last_good_copy_and_catch_up() {
     agent.wait_until_ready();
     agent.put("/v1/kv/app/n", "2");
     place.expect("out", "2 0");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_rebuilt_cluster_changes_nothing_until_it_has_a_backup_or_keys() {
+    let mut agent = Agent::durable();
+    let place = Workplace::new(agent.http);
+    agent.put("/v1/kv/shop/pool", "1");
+    assert_eq!(place.run("snapshot save before.snap", &[]).0, Some(0));
+    agent.put("/v1/kv/shop/size", "9");
+    place.write("in", "{{ keyOrDefault `shop/size` `none` }} {{ keyOrDefault `shop/pool` `none` }} {{ len (ls `empty`) }}");
+    let (line, program) =
+        ("env -prefix=shop/ -prefix=empty/ sh -c", "echo pool=$pool >> starts; exec sleep 100");
+    let once = "env -once -cache-dir=cache -prefix=shop/ printenv pool";
+    let running = [place.spawn(line, &[program]), place.spawn("template -template=in:out", &[])];
+    place.expect("starts", "pool=1\n");
+    place.expect("out", "9 1 0");
+    assert_eq!(place.run(once, &[]), (Some(0), "1\n".to_owned()));
+
+    let rebuild = |agent: &mut Agent| {
+        agent.kill();
+        fs::remove_dir_all(agent.data()).unwrap();
+        agent.spawn();
+        agent.wait_until_ready();
+    };
+    rebuild(&mut agent);
+    agent.put("/v1/kv/other", "1");
+    for command in &running {
+        command.expect("the servers have another cluster");
+    }
+    let (code, log) = place.run(once, &[]);
+    assert!(code == Some(0) && log.ends_with("ago\n1\n"), "{log}");
+    assert_eq!([place.read("starts"), place.read("out")], ["pool=1\n", "9 1 0"]);
+    assert_eq!(place.run("snapshot restore before.snap", &[]).0, Some(0));
+    place.expect("out", "none 1 0");
+
+    rebuild(&mut agent);
+    agent.put("/v1/kv/shop/pool", "2");
+    place.expect("out", "none 2 0");
+    agent.call("DELETE", "/v1/kv/shop/pool", b"");
+    place.expect("out", "none none 0");
+    eventually("the program has no setting", || place.read("starts").ends_with("pool=\n"));
 }
 
 #[test]
@@ -86,7 +128,7 @@ fn max_stale_lets_a_start_succeed_without_a_leader() {
     let mut cluster = Cluster::start(2);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.servers[leader].put("/v1/kv/app/n", "1");
-    tribune_tests::agent::eventually("the follower has the key", || {
+    eventually("the follower has the key", || {
         cluster.servers[follower].get("/v1/kv/app/n?stale").status == 200
     });
     cluster.servers[leader].kill();

@@ -11,6 +11,7 @@ mod orphans;
 mod settings;
 mod source;
 mod tombstone;
+mod unknown_health;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,7 @@ use health::Health;
 use kv_replication::KvReplication;
 use settings::StoredSettings;
 use tombstone::Tombstones;
+use unknown_health::UnknownHealth;
 
 /// The duties of an established leader.
 #[derive(Debug)]
@@ -61,6 +63,7 @@ pub(crate) struct Leadership {
     configuration: ServerChanges,
     catalog: CatalogSync,
     replication: KvReplication,
+    unknown_health: UnknownHealth,
     /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
     settings: StoredSettings,
@@ -145,6 +148,7 @@ impl Leadership {
             configuration: ServerChanges::new(now),
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
+            unknown_health: UnknownHealth::default(),
             leaving: BTreeMap::new(),
             settings: StoredSettings::new(now),
         }
@@ -164,6 +168,7 @@ impl Leadership {
         self.tombstones.handle_timeout(leader);
         if self.autopilot.poll_timeout() <= leader.cx.now() {
             self.run_autopilot(leader);
+            self.unknown_health.review(leader);
             let voters = self.settings.review(leader);
             self.acl.review(leader, &voters);
         }

@@ -20,6 +20,7 @@ mod replication;
 mod server;
 mod session;
 mod suspend;
+mod unknown_health;
 mod upgrade;
 mod views;
 mod wait;

@@ -7,7 +7,7 @@ use chrono::DateTime;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tribune_api::v1::diagnosis::COPY_MARK;
+use tribune_api::v1::diagnosis::{COPY_MARK, COPY_NOTE};
 use tribune_base::hash::{fnv1a, fnv1a_from};
 use tribune_base::json::items;
 
@@ -367,8 +367,6 @@ const SCOPES: &str = "Namespace Partition SourceNS SourcePartition SourcePeer So
 pub(super) const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 /// The id of `serfHealth` in the bridge's copy of a node.
 pub(super) const AGENT_HEALTH: &str = "serfHealth-copy";
-/// The beginning of the notes in the bridge's copy of a check.
-pub(super) const COPY_NOTE: &str = "[tribune-copy]";
 /// The beginning of reserved ids.
 const BUILT_IN: &str = "00000000-0000-0000-0000-0000000000";
 const HIDDEN: &str = "<hidden>";

@@ -35,7 +35,7 @@ use crate::wire::json::{Json, object};
 
 #[doc(hidden)]
 pub use backup::BackupRecord;
-pub use bridge::{BRIDGE_SESSION, COPY_MARK, SYNC_MARK};
+pub use bridge::{BRIDGE_SESSION, COPY_MARK, COPY_NOTE, SYNC_MARK, Writer, written_nodes};
 pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;

@@ -5,11 +5,11 @@ use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Deserializer, Serialize};
-use tribune_api::v1::diagnosis::COPY_MARK;
+use tribune_api::v1::diagnosis::{COPY_MARK, COPY_NOTE};
 use tribune_local::definition::META_COUNT_MAX;
 use tribune_state::catalog::{SERF_HEALTH, SERVERS_SERVICE};
 
-use crate::object::{AGENT_HEALTH, COPY_NOTE};
+use crate::object::AGENT_HEALTH;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Side {

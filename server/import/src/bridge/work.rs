@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_api::v1::diagnosis::COPY_NOTE;
+
 use super::catalog::{Check, FAILURE_SUFFIX, Head, Node, Row, Servers, Service};
-use crate::object::COPY_NOTE;
 
 /// An operation of a transaction. It fails unless the stored row has the index of this one, or that index is zero
 /// and there is no stored row.

@@ -32,8 +32,7 @@ impl Journal {
             if server.leads {
                 findings.extend(lagging(server, process.time));
                 findings.extend(self.backup(node));
-                findings.extend(bridge::abandoned_copies(&server.state));
-                findings.extend(bridge::abandoned_clusters(&server.state));
+                findings.extend(bridge::gone_writers(&server.state));
             }
         }
         let has_leader = server.is_some_and(|it| it.leads || !it.leader_addr.is_empty());

@@ -172,6 +172,32 @@ fn a_server_replaces_files_that_its_disk_cannot_read() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn a_server_keeps_its_id_if_that_file_is_damaged_but_its_clone_does_not() {
+    let mut cluster = start(3, &[]);
+    let victim = cluster.follower();
+    let server = &mut cluster.servers[victim];
+    let file = server.data().join("node-id");
+    let id = fs::read_to_string(&file).unwrap();
+    for content in [None, Some("x"), Some("00000000-0000-4000-8000-000000000001")] {
+        server.kill();
+        content.map_or_else(|| fs::remove_file(&file), |it| fs::write(&file, it)).unwrap();
+        server.spawn();
+        server.wait_until_ready();
+        wait_for_finding(server, "did not have the id");
+        assert_eq!(fs::read_to_string(&file).unwrap(), id);
+    }
+
+    server.kill();
+    fs::remove_file(&file).unwrap();
+    server.arguments[1] = "-node=clone".to_owned();
+    server.spawn();
+    eventually("the clone has an id of its own", || {
+        fs::read_to_string(&file).is_ok_and(|it| it != id)
+    });
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_server_stops_for_an_operator_if_its_damage_keeps_coming_back() {
     let mut cluster = start(3, &[]);
     write_marker(&cluster.servers[0]);

@@ -5,6 +5,7 @@ use std::path::Path;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::Digest;
 use tribune_io::{entropy, storage};
+use tribune_raft::Configuration;
 
 use super::{Failed, read_optional};
 use crate::config::Config;
@@ -38,9 +39,56 @@ pub(super) fn node_id(dir: Option<&Path>, config: &Config) -> Result<NodeId, Fai
         (Some(id), None) => id,
         (None, None) => new_id(config)?,
     };
-    storage::replace(&path, id.to_string().as_bytes()).map_err(|it| failed(&it))?;
-    storage::sync_dir(path.parent().unwrap_or(&path)).map_err(|it| failed(&it))?;
+    write(&path, &id.to_string()).map_err(|it| failed(&it))?;
     Ok(id)
+}
+
+/// The id of the server with the data directory `dir`. A server has a second copy of it beside its log, which replaces a
+/// lost or damaged file.
+pub(super) struct ServerIdentity<'a> {
+    dir: &'a Path,
+    name: &'a str,
+    pub(super) id: NodeId,
+    /// The id in the copy. It does not count under another node name: that is a clone, which needs an id of its own.
+    copy: Option<NodeId>,
+    is_from_copy: bool,
+}
+
+impl<'a> ServerIdentity<'a> {
+    pub(super) fn read(dir: &'a Path, config: &'a Config) -> Result<Self, Failed> {
+        let text = |name| std::fs::read_to_string(dir.join(name)).unwrap_or_default();
+        let name = &*config.node_name;
+        let copy = text(COPY)
+            .strip_suffix(name)
+            .and_then(|it| it.strip_suffix(' ')?.parse().ok())
+            .map(NodeId);
+        let is_lost = text(FILE).trim().parse::<Uuid>().is_err();
+        let substitute = copy.filter(|it| is_lost && config.node_id.is_none_or(|id| id == *it));
+        let id = substitute.map_or_else(|| node_id(Some(dir), config), Ok)?;
+        Ok(Self { dir, name, id, copy, is_from_copy: substitute.is_some() })
+    }
+
+    /// Takes the copy if only that is a member of the log's `configuration`, and writes both files. Returns the damage.
+    pub(super) fn repair(&mut self, configuration: Option<&Configuration>) -> Option<String> {
+        let is_member = |id: NodeId| configuration.is_some_and(|it| it.is_member(id.into()));
+        if let Some(copy) = self.copy.filter(|it| is_member(*it) && !is_member(self.id)) {
+            (self.id, self.is_from_copy) = (copy, true);
+        }
+        // A server must start on a full disk. The next start tries again.
+        if self.copy != Some(self.id) {
+            _ = write(&self.dir.join(COPY), &format!("{} {}", self.id, self.name));
+        }
+        let path = self.dir.join(FILE);
+        self.is_from_copy.then(|| {
+            _ = write(&path, &self.id.to_string());
+            format!("{} did not have the id of this server", path.display())
+        })
+    }
+}
+
+fn write(path: &Path, text: &str) -> std::io::Result<()> {
+    storage::replace(path, text.as_bytes())?;
+    storage::sync_dir(path.parent().unwrap_or(path))
 }
 
 /// Returns a random id, or one that follows from the id of the machine if the configuration says so.
@@ -60,3 +108,6 @@ fn new_id(config: &Config) -> Result<NodeId, Failed> {
 }
 
 const FILE: &str = "node-id";
+
+/// Has the id of a server, and its name.
+const COPY: &str = "raft/node-id";

@@ -13,7 +13,8 @@ use tribune_io::wal::{Event, MemoryWal, Wal};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 
 use self::raft_files::{Opened, newest_configuration};
-use super::{Failed, identity, recovery};
+use super::identity::{self, ServerIdentity};
+use super::{Failed, recovery};
 use crate::config::Config;
 
 /// The restored state of an agent, and the log to append to.
@@ -78,12 +79,16 @@ fn open_current(dir: &Path, config: &Config) -> Result<Restored, Failed> {
     let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let lock = Lock::acquire(dir).map_err(|it| in_dir(&it))?;
     refuse_foreign_state(dir)?;
-    let node_id = identity::node_id(Some(dir), config)?;
+    let mut identity = ServerIdentity::read(dir, config)?;
     let storage = FileStorage::new(dir);
     storage.prepare().map_err(|it| in_dir(&it))?;
 
     let (events, wal_events) = mpsc::unbounded_channel();
-    let Opened { wal, raft, store } = raft_files::open(dir, config, node_id, events)?;
+    let Opened { wal, raft, store } = raft_files::open(dir, config, identity.id, events.clone())?;
+    if let Some(cause) = identity.repair(newest_configuration(&raft)) {
+        _ = events.send(Event::Damaged(cause));
+    }
+    let node_id = identity.id;
     let recover = recovery::read(dir, &raft, node_id)?;
     if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
         check_membership(&raft, node_id)?;

@@ -194,6 +194,7 @@ fn a_server_without_its_node_id_names_the_remedy() {
     let id = fs::read(&file).unwrap();
     server.kill();
     fs::remove_file(&file).unwrap();
+    fs::remove_file(server.data().join("raft/node-id")).unwrap();
     server.spawn();
     assert_eq!(server.wait(), Some(1));
     server.expect_log("If only the file node-id was lost");

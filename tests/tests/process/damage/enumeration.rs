@@ -116,21 +116,14 @@ impl Trial {
         assert!(read.body == MARKER || read.status == 500, "{}: {}", read.status, read.text());
 
         cluster.servers[*leader].spawn();
-        let victim = &mut cluster.servers[*victim];
-        // Nothing else on the disk says which server this is.
-        let is_stopped = files[0].ends_with("node-id") && victim.ended().is_some();
-        assert!(!is_stopped || victim.log().contains("node-id"), "{}", victim.log());
-        let mark = victim.data().join("raft/wal/incomplete");
-        cluster.servers.iter().filter(|it| it.is_running()).for_each(wait_for_marker);
+        let mark = cluster.servers[*victim].data().join("raft/wal/incomplete");
+        cluster.servers.iter().for_each(wait_for_marker);
         eventually("the repair ends", || !mark.exists());
         cluster.wait_for_voters(4);
 
-        let running = Vec::from_iter(cluster.servers.iter().map(Agent::is_running));
         cluster.servers.iter_mut().for_each(Agent::kill);
-        for (server, _) in cluster.servers.iter_mut().zip(running).filter(|it| it.1) {
-            server.spawn();
-        }
-        cluster.servers.iter().filter(|it| it.is_running()).for_each(wait_for_marker);
+        cluster.servers.iter_mut().for_each(Agent::spawn);
+        cluster.servers.iter().for_each(wait_for_marker);
         cluster.servers.iter_mut().for_each(Agent::kill);
     }
 }

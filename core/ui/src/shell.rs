@@ -42,7 +42,7 @@ impl Frame<'_> {
         arguments: &[&str],
     ) -> ShellCommand {
         let line = html! {
-            "tribune " (command) span data-address-flag {}
+            (program(command))
             @if self.is_unconfirmed { " -stale" }
             @for (name, value) in [("datacenter", self.datacenter)].iter().chain(flags) {
                 " -" (name) "=" (shell_word(value))
@@ -51,6 +51,11 @@ impl Frame<'_> {
             @for argument in arguments { " " (shell_word(argument)) }
         };
         ShellCommand { label: "Command", line }
+    }
+
+    /// A command of `tribune` that the agent answers for all datacenters.
+    pub(crate) fn cli_of_agent(command: &str) -> ShellCommand {
+        ShellCommand { label: "Command", line: program(command) }
     }
 
     /// The footer of a page.
@@ -92,3 +97,7 @@ pub(crate) fn example(command: &ShellCommand) -> Markup {
 }
 
 const DNS: &str = "DNS";
+
+fn program(command: &str) -> Markup {
+    html! { "tribune " (command) span data-address-flag {} }
+}

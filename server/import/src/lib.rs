@@ -60,7 +60,7 @@ pub struct Import {
     #[arg(long)]
     follow: bool,
     /// The pause between two comparisons of -follow.
-    #[arg(long, default_value = "2s", value_name = "duration", value_parser = duration::parse)]
+    #[arg(long, requires = "follow", default_value = "2s", value_name = "duration", value_parser = duration::parse)]
     interval: Duration,
     /// Copy only these parts, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "parts")]

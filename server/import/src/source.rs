@@ -21,7 +21,10 @@ pub(super) struct SourceFlags {
     #[arg(long, value_name = "address")]
     consul: Option<String>,
     /// A file of `consul snapshot save`.
-    #[arg(long, value_name = "path")]
+    #[arg(long, value_name = "path", conflicts_with_all = [
+        "source_token", "source_token_file", "source_ca_file", "source_client_cert", "source_client_key",
+        "source_tls_server_name",
+    ])]
     pub(super) snapshot: Option<String>,
     /// The client addresses of etcd servers, separated by commas.
     #[arg(long, value_name = "address")]
@@ -36,7 +39,7 @@ pub(super) struct SourceFlags {
     #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
     prefix: String,
     /// Also copy etcd's keys with a lease and ZooKeeper's ephemeral nodes, as permanent keys.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["consul", "snapshot"])]
     ephemeral: bool,
     /// A management token of Consul, or user:password for etcd and ZooKeeper.
     #[arg(long, value_name = "value")]
@@ -382,12 +385,10 @@ impl SourceFlags {
             ..Target::default()
         };
         let (input, out, err) = (&mut io::empty(), &mut io::sink(), &mut io::sink());
-        let terminal = Terminal::new(BTreeMap::new(), input, out, err);
-        let mut client = Client::new(&target, &terminal).map_err(|it| it.to_string())?;
-        if self.source_ca_file.is_some() {
-            client.api.endpoint = client.api.endpoint.over_tls();
-        }
-        Ok(client)
+        let uses_tls = self.source_ca_file.is_some().to_string();
+        let variables = BTreeMap::from([("CONSUL_HTTP_SSL".to_owned(), uses_tls)]);
+        Client::new(&target, &Terminal::new(variables, input, out, err))
+            .map_err(|it| it.to_string())
     }
 }
 

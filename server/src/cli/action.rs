@@ -28,8 +28,7 @@ impl Action {
             let failure = Failure::new(format!("Error found unexpected args: [{args}]"));
             return Err(failure.with_usage(Usage::Out));
         }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let response = client.put(path, &[], "").and_then(|it| it.ok());
         response.map_err(|error| format!("Error {doing}: {error}"))?;
         terminal.line(done);

@@ -44,7 +44,7 @@ pub(crate) struct Datacenters {
 impl Datacenters {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         no_arguments(&self.args)?;
-        let client = connect(&self.target, terminal)?;
+        let client = Client::local(&self.target, terminal)?;
         let names = client.get("/v1/catalog/datacenters", &[]).and_then(|it| it.json());
         let names: Vec<String> =
             names.map_err(|error| format!("Error listing datacenters: {error}"))?;
@@ -186,7 +186,7 @@ fn detailed(nodes: &[Node]) -> Vec<Vec<String>> {
 #[derive(Args, Debug)]
 pub(crate) struct Services {
     /// Only services on the node with this id or name.
-    #[arg(long, value_name = "id or name")]
+    #[arg(long, value_name = "id or name", conflicts_with = "node_meta")]
     node: Option<String>,
     /// Only services on nodes with this metadata. Can be repeated.
     #[arg(long, value_name = "key=value", value_parser = assignment)]

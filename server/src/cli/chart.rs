@@ -7,6 +7,7 @@ use tribune_client::blocking::block_on;
 use tribune_cloud::{chart, sync};
 
 use super::client::Client;
+use super::config::open;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
@@ -67,12 +68,11 @@ struct Release {
 
 impl Chart {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let target = match self {
-            Self::Configure(Configure { target, .. }) | Self::Stop(Stop { target, .. }) => target,
-            Self::Prepare(_) => &Target::default(),
+        let Client { api, runtime, .. } = match self {
+            Self::Configure(it) => open(&it.target, terminal)?,
+            Self::Prepare(_) => open(&Target::default(), terminal)?,
+            Self::Stop(it) => Client::local(&it.target, terminal)?,
         };
-        let Client { api, runtime, .. } =
-            Client::new(target, terminal).map_err(|it| it.to_string())?;
         let terminal = RefCell::new(terminal);
         let note = |text: &str| terminal.borrow_mut().note(text);
         Ok(block_on(&runtime, async {

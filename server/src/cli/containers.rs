@@ -48,8 +48,7 @@ struct Service {
 
 impl Containers {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to the agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let list = client.get("/v1/agent/containers", &[]).and_then(|it| it.json());
         let list: List = list.map_err(|error| format!("Error retrieving containers: {error}"))?;
         if !list.enabled {

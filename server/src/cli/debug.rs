@@ -56,6 +56,7 @@ impl Capture {
         if self.interval.min(self.duration).as_secs() == 0 {
             return Err(Failure::new("-duration and -interval must be at least 1s"));
         }
+        Client::local(&self.target, terminal)?;
         let (client, node) = Client::connect(&self.target, terminal)?;
         let started = clock::wall();
         let name =

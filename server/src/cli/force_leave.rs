@@ -29,8 +29,7 @@ impl ForceLeave {
             let message = "A single node name must be specified to force leave.";
             return Err(Failure::new(message).with_usage(Usage::Err));
         };
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let flags = [(self.prune, ("prune", "1")), (self.wan, ("wan", "1"))];
         let query: Vec<_> = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
         let left = client.put(&format!("/v1/agent/force-leave/{name}"), &query, "");

@@ -17,8 +17,6 @@ pub(crate) struct Info {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -30,8 +28,7 @@ struct AgentInfo {
 
 impl Info {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let info = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
         let info: AgentInfo = info.map_err(|error| format!("Error querying agent: {error}"))?;
         self.format.print(terminal, info.stats, |stats, terminal| {

@@ -56,7 +56,7 @@ pub(crate) struct Create {
     #[arg(long)]
     deny: bool,
     /// The arguments are files, each with one intention in JSON.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["allow", "deny", "meta"])]
     file: bool,
     /// Metadata of the intention. Can be repeated.
     #[arg(long, value_name = "key=value", value_parser = assignment)]

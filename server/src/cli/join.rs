@@ -30,8 +30,7 @@ impl Join {
                 "This command takes only addresses. Put providers into retry_join.",
             ));
         }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let query: &[_] = if self.wan { &[("wan", "1")] } else { &[] };
         let mut joined = 0;
         for address in &self.args {

@@ -8,10 +8,7 @@ use super::terminal::{Failure, Terminal};
 
 /// Generate a key for encrypted gossip
 #[derive(Args, Debug)]
-pub(crate) struct Keygen {
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
+pub(crate) struct Keygen {}
 
 impl Keygen {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {

@@ -16,7 +16,13 @@ use super::terminal::{Failure, Terminal};
 #[derive(Args, Debug)]
 pub(crate) struct Keyring {
     /// Install a new key on all members. They can decrypt with it, but do not encrypt with it yet.
-    #[arg(long, default_value = "", value_name = "string", hide_default_value = true)]
+    #[arg(
+        long,
+        conflicts_with = "format",
+        default_value = "",
+        value_name = "string",
+        hide_default_value = true
+    )]
     install: String,
     /// List all installed keys.
     #[arg(long)]
@@ -31,17 +37,27 @@ pub(crate) struct Keyring {
     #[arg(long, default_value = "0", value_name = "int", allow_negative_numbers = true)]
     relay_factor: i64,
     /// Remove a key from all members. The primary key cannot be removed.
-    #[arg(long, default_value = "", value_name = "string", hide_default_value = true)]
+    #[arg(
+        long,
+        conflicts_with = "format",
+        default_value = "",
+        value_name = "string",
+        hide_default_value = true
+    )]
     remove: String,
     /// Make an installed key the primary key, with which all members encrypt.
-    #[arg(long = "use", default_value = "", value_name = "string", hide_default_value = true)]
+    #[arg(
+        long = "use",
+        conflicts_with = "format",
+        default_value = "",
+        value_name = "string",
+        hide_default_value = true
+    )]
     primary: String,
     #[command(flatten)]
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 /// The response of one gossip pool.
@@ -86,8 +102,7 @@ impl Keyring {
                 "Error validating local-only: local-only can only be set for list requests";
             return Err(Failure::new(message));
         }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let relay = self.relay_factor.to_string();
         let mut query = Vec::new();
         if self.relay_factor != 0 {

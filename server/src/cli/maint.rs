@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tribune_state::catalog::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 use super::client::{Client, Reply, RequestError};
+use super::config::open;
 use super::format::{Format, print_json};
 use super::service::unknown_id;
 use super::target::Target;
@@ -21,12 +22,12 @@ pub(crate) struct Maint {
     #[arg(long)]
     all: bool,
     /// End maintenance mode.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "format")]
     disable: bool,
     /// Start maintenance mode: DNS and health queries leave the node or service out.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "format")]
     enable: bool,
-    /// The name of the node. [default: this agent's]
+    /// The name of the node. It may be in another -datacenter. [default: this agent's]
     #[arg(long, value_name = "name")]
     node: Option<String>,
     /// The reason, which other users see.
@@ -39,8 +40,6 @@ pub(crate) struct Maint {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -88,8 +87,11 @@ impl Maint {
         if self.node.as_deref() == Some("") {
             return Err(Failure::new("-node is empty"));
         }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = if self.all || self.node.is_some() {
+            open(&self.target, terminal)?
+        } else {
+            Client::local(&self.target, terminal)?
+        };
         if self.enable || self.disable {
             self.switch(&client, terminal)
         } else if self.all || self.node.is_some() {

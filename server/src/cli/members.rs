@@ -35,8 +35,6 @@ pub(crate) struct Members {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -54,8 +52,7 @@ impl Members {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let status = pattern::compile(&self.status)
             .map_err(|error| format!("Failed to compile status regexp: {error}"))?;
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let mut query = vec![("segment", self.segment.as_str())];
         query.extend(self.filter.as_deref().map(|it| ("filter", it)));
         if self.wan {

@@ -1,7 +1,7 @@
 //! The messages for mistakes in a command line. Each says what was probably meant, or where to look.
 
 use clap::Command;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::help::examples;
 use super::{command_at, flags, full_name, leaves, shim};
@@ -70,7 +70,7 @@ fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
     longer.next().filter(|_| longer.next().is_none()).copied()
 }
 
-/// The hint for a flag of `command` that follows a positional argument, and so has become one itself. `words` is the
+/// The name of a flag of `command` that follows a positional argument, and so has become one itself. `words` is the
 /// translation of `args`.
 pub(super) fn misplaced_flag(
     command: &Command,
@@ -93,9 +93,7 @@ pub(super) fn misplaced_flag(
         if let Some(name) =
             name.filter(|name| *name == "help" || flags(command).any(|it| it.0 == *name))
         {
-            return Some(format!(
-                "-{name} was taken as an argument, not as a flag. Put flags before the arguments."
-            ));
+            return Some(name.to_owned());
         }
     }
     None
@@ -103,6 +101,9 @@ pub(super) fn misplaced_flag(
 
 /// Describes an error of clap in the words of the original's flag library.
 pub(super) fn explain(error: &clap::Error) -> String {
+    if let Some(text) = explain_combination(error) {
+        return text;
+    }
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
@@ -118,6 +119,34 @@ pub(super) fn explain(error: &clap::Error) -> String {
         .filter(|it| ["Missing ", "strconv.", "time: "].iter().any(|word| it.starts_with(word)))
         .unwrap_or_else(|| "parse error".to_owned());
     format!("invalid value {value:?} for flag -{name}: {reason}")
+}
+
+/// Describes arguments that do not fit each other.
+fn explain_combination(error: &clap::Error) -> Option<String> {
+    let names = |kind| {
+        let usages = match error.get(kind)? {
+            ContextValue::String(it) => std::slice::from_ref(it),
+            ContextValue::Strings(all) => all,
+            _ => return None,
+        };
+        Some(Vec::from_iter(usages.iter().map(|it| spelling(it))).join(" and "))
+    };
+    let (kind, first) = (error.kind(), names(ContextKind::InvalidArg)?);
+    if kind == ErrorKind::ArgumentConflict {
+        Some(format!("Cannot specify both {first} and {}", names(ContextKind::PriorArg)?))
+    } else if kind == ErrorKind::MissingRequiredArgument {
+        Some(format!("Error! Missing {first}, which the command needs with these flags"))
+    } else {
+        // The argument may be a secret.
+        (kind == ErrorKind::UnknownArgument).then(|| "Too many arguments".to_owned())
+    }
+}
+
+/// Turns the usage of clap into a name: `-a` for `--a <x>`, and `-a or -b` for `<--a|--b>`.
+fn spelling(usage: &str) -> String {
+    let words = usage.split(['<', '>', '[', ']', '|', ' ', '.', '=']);
+    let flags = Vec::from_iter(words.filter(|it| it.starts_with("--")).map(|it| &it[1..]));
+    if flags.is_empty() { usage.trim_end_matches('.').to_owned() } else { flags.join(" or ") }
 }
 
 /// The hint for an error of clap in the command at `path`.

@@ -239,6 +239,13 @@ fn run_command(
     terminal: &mut Terminal<'_>,
 ) -> ExitCode {
     let (command, path, _) = shim::find_command(root, args);
+    if let Some(name) = mistake::misplaced_flag(command, args, words) {
+        terminal.note(format!("Error! The flag -{name} stands after an argument"));
+        terminal.hint(
+            "Put flags before the arguments. If it is an argument, put -- before the first one.",
+        );
+        return ExitCode::FAILURE;
+    }
     let parsed = root.clone().try_get_matches_from(words);
     let hints = terminal.hints.clone();
     let (code, hint) =
@@ -256,7 +263,7 @@ fn run_command(
                 (ExitCode::FAILURE, Some(mistake::for_value(&error, &path)))
             }
         };
-    if let Some(hint) = mistake::misplaced_flag(command, args, words).or(hint) {
+    if let Some(hint) = hint {
         terminal.hint(hint);
     }
     code

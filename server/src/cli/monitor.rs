@@ -18,14 +18,11 @@ pub(crate) struct Monitor {
     log_json: bool,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl Monitor {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         let mut query = vec![("loglevel", self.log_level.as_str())];
         if self.log_json {
             query.push(("logjson", "true"));

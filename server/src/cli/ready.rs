@@ -28,7 +28,11 @@ pub(crate) struct Ready {
 
 impl Ready {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let mut client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        let mut client = if self.voter {
+            Client::local(&self.target, terminal)?
+        } else {
+            Client::new(&self.target, terminal).map_err(|it| it.to_string())?
+        };
         let not_ready = |error| format!("Not ready: {error}");
         let leader: String =
             client.get("/v1/status/leader", &[]).and_then(|it| it.json()).map_err(not_ready)?;

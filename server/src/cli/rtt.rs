@@ -8,6 +8,7 @@ use serde_json::json;
 use tribune_base::coordinate::{Coordinate, DIMENSIONS};
 
 use super::client::Client;
+use super::config::open;
 use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
@@ -81,8 +82,12 @@ impl Rtt {
         if 1 < more.len() {
             return Err(wrong_count());
         }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        // The agent's own node and the WAN pool are not in another datacenter.
+        let client = if self.wan || more.is_empty() {
+            Client::local(&self.target, terminal)?
+        } else {
+            open(&self.target, terminal)?
+        };
         let second = match more {
             [second, ..] => second.clone(),
             [] => self.own_name(&client)?,

@@ -13,6 +13,7 @@ use tribune_state::catalog::SERVERS_SERVICE;
 
 use super::assignment;
 use super::client::{Client, Reply};
+use super::config::open;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
 use crate::config;
@@ -69,7 +70,9 @@ pub(crate) struct Register {
     tagged_address: Vec<(String, String)>,
     #[command(flatten)]
     target: Target,
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "FILE", conflicts_with_all = [
+        "address", "kind", "meta", "port", "socket", "tag", "tagged_address",
+    ])]
     args: Vec<String>,
 }
 
@@ -88,8 +91,7 @@ impl Register {
             (true, true) => vec![self.definition()?],
             (false, false) => read(&self.args, terminal)?,
         };
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = Client::local(&self.target, terminal)?;
         for service in services {
             let name = text(&service, "name");
             let body = service.to_string();
@@ -168,8 +170,10 @@ impl Deregister {
             (Some(id), true) => vec![json!({ "ID": id })],
             (None, false) => read(&self.args, terminal)?,
         };
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let client = match self.node {
+            Some(_) => open(&self.target, terminal)?,
+            None => Client::local(&self.target, terminal)?,
+        };
         for service in services {
             let name = text(&service, "name");
             let id = Some(text(&service, "id")).filter(|it| !it.is_empty()).unwrap_or(name);

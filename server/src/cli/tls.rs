@@ -50,10 +50,8 @@ pub(crate) struct CreateCa {
     #[arg(long)]
     name_constraint: bool,
     /// Another domain for -name-constraint. Can be repeated.
-    #[arg(long, value_name = "name")]
+    #[arg(long, value_name = "name", requires = "name_constraint")]
     additional_name_constraint: Vec<String>,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 /// Create a certificate for a server, for client agents or for the command line
@@ -92,8 +90,6 @@ pub(crate) struct CreateCert {
     /// Another IP address besides 127.0.0.1. Can be repeated.
     #[arg(long, value_name = "address")]
     additional_ipaddress: Vec<IpAddr>,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl Tls {

@@ -12,8 +12,6 @@ use super::terminal::{Failure, Terminal};
 pub(crate) struct Version {
     #[command(flatten)]
     format: Format,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl Version {

@@ -12,7 +12,6 @@ use tribune_xds::status::{self, Listener, State};
 use tribune_xds::{ENTRY_KINDS, problems_of};
 
 use super::client::{Client, Reply};
-use super::config::open;
 use super::format::Format;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
@@ -87,7 +86,10 @@ impl Bootstrap {
             // No request is needed, and these files may exist only where the client runs.
             (target.ca_file, target.client_cert, target.client_key) = (None, None, None);
         }
-        let client = open(&target, terminal)?;
+        // The flags for TLS may be for xDS alone.
+        let client = Client::api(&target, terminal)
+            .and_then(Client::of)
+            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let listener = match &self.xds_addr {
             Some(text) => {
                 let (tls, plain) = (text.strip_prefix("https://"), text.strip_prefix("http://"));
@@ -101,6 +103,10 @@ impl Bootstrap {
         let address = Address::parse(&listener.address).ok_or_else(|| {
             format!("{:?} is not host:port, https://host:port or unix:///path", listener.address)
         })?;
+        let has_tls = listener.has_tls || matches!(client.api.endpoint, Endpoint::Tls(_));
+        if self.target.has_tls_flags() && !has_tls {
+            return Err(format!("{} has no TLS, so omit the flags for it", listener.address).into());
+        }
         let Target { ca_file, client_cert, client_key, .. } = &self.target;
         let file = |flag: &Option<String>, variable| {
             let path =
@@ -207,7 +213,7 @@ fn choose(listeners: Vec<Listener>, api: &Endpoint) -> Result<Listener, String> 
 
 impl Status {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = open(&self.target, terminal)?;
+        let client = Client::local(&self.target, terminal)?;
         listeners(&client)?;
         let clients =
             client.get("/v1/agent/xds/clients", &[]).and_then(Reply::json::<Vec<status::Client>>);

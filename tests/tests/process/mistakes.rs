@@ -219,14 +219,11 @@ fn each_command_explains_a_mistyped_flag_and_one_after_the_arguments() {
         }
         let address = format!("-http-addr=127.0.0.1:{}", closed.list()[0]);
         let (_, log) = place.run(&name, &[&address, "a", "-token=secret"]);
-        let hint = "Hint: -token was taken as an argument, not as a flag. Put flags before the arguments.\n";
-        assert!(log.ends_with(hint), "{name}: {log}");
+        assert!(
+            log.starts_with("Error! The flag -token stands after an argument\n"),
+            "{name}: {log}"
+        );
     }
-    let stored = agent.cli(&["kv", "put", "a", "-token=secret"]);
-    assert!(
-        stored.status.success() && stored.stderr.starts_with(b"Hint: -token was taken"),
-        "{stored:?}"
-    );
     for words in
         [&["kv", "put", "--", "a", "-token=secret"][..], &["lock", "a", "true", "-token=secret"]]
     {
@@ -252,7 +249,7 @@ fn a_list_that_a_token_shortens_says_so_and_keeps_its_output() {
     let token = agent.new_token("tenant", r#"key_prefix "own/" { policy = "write" }"#);
     let cases = [
         ("kv get -recurse", Some(0), "own/a:1\n", "key:read on the whole prefix"),
-        ("kv delete -recurse -dry-run", Some(0), "own/a\n", "key:read on the whole prefix"),
+        ("kv delete -recurse -dry-run /", Some(0), "own/a\n", "key:read on the whole prefix"),
         ("members", Some(2), "", "node:read"),
         ("catalog nodes -format=json", Some(0), "[]\n", "node:read"),
         ("catalog services", Some(0), "", "service:read and node:read"),

@@ -38,7 +38,7 @@ impl Page for Datacenters<'_> {
             }
             (self.frame.terminal(&[
                 self.frame.curl("/v1/catalog/datacenters"),
-                self.frame.cli("catalog datacenters", &[], &[]),
+                Frame::cli_of_agent("catalog datacenters"),
             ]))
         }
     }

@@ -49,6 +49,9 @@ pub enum TargetError {
     /// The token file is empty.
     #[error("Error loading token file: {0} is empty")]
     TokenEmpty(String),
+    /// Flags for TLS come with an address without it.
+    #[error("the flags for TLS need an address that begins with https://, and {0} has none")]
+    NoTls(String),
     /// The operating system refused the resources for network IO.
     #[error("Error starting: {0}")]
     Runtime(io::Error),
@@ -58,8 +61,48 @@ impl Client {
     /// Creates a client with the settings of the flags and of the environment. Does not connect yet.
     pub fn new(target: &Target, terminal: &Terminal<'_>) -> Result<Self, TargetError> {
         let api = Self::api(target, terminal)?;
+        if target.has_tls_flags() && !matches!(api.endpoint, Endpoint::Tls(_)) {
+            return Err(TargetError::NoTls(api.endpoint.host().to_owned()));
+        }
+        Self::of(api)
+    }
+
+    pub fn of(api: ApiClient) -> Result<Self, TargetError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         Ok(Self { api, runtime: runtime.map_err(TargetError::Runtime)?, has_hidden: false.into() })
+    }
+
+    /// Like [`new`](Self::new), for requests that an agent answers itself. Fails if `-datacenter` is not the agent's.
+    pub fn local(target: &Target, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+        let mut client = Self::new(target, terminal)
+            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        client.api.shared.retain(|it| it.0 != "dc");
+        let Some(named) = target.datacenter.as_ref().filter(|it| !it.is_empty()) else {
+            return Ok(client);
+        };
+        let own = client.own_datacenter().map_err(|error| {
+            format!("Error! The agent's datacenter is unknown, so omit -datacenter: {error}")
+        })?;
+        if own == *named {
+            return Ok(client);
+        }
+        Err(Failure::new(format!(
+            "Error! This command is for the agent that it calls, which is in {own}. Instead of -datacenter, \
+             name an agent of {named} with -http-addr"
+        )))
+    }
+
+    /// The first request needs no server, and the second no permission.
+    fn own_datacenter(&self) -> Result<String, RequestError> {
+        let name = match self.get("/v1/agent/self", &[])?.json::<serde_json::Value>() {
+            Ok(agent) => agent["Config"]["Datacenter"].as_str().map(str::to_owned),
+            Err(_) => {
+                let nearest_first: Vec<String> =
+                    self.get("/v1/catalog/datacenters", &[])?.json()?;
+                nearest_first.into_iter().next()
+            }
+        };
+        Ok(name.unwrap_or_default())
     }
 
     /// Like [`new`](Self::new), for a caller that has a runtime.

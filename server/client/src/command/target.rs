@@ -14,9 +14,9 @@ pub struct Target {
     #[arg(long, value_name = "value", help_heading = HEADING)]
     pub token: Option<String>,
     /// A file that contains the access token. [env: `CONSUL_HTTP_TOKEN_FILE`]
-    #[arg(long, value_name = "path", help_heading = HEADING)]
+    #[arg(long, value_name = "path", conflicts_with = "token", help_heading = HEADING)]
     pub token_file: Option<String>,
-    /// The datacenter that answers the request. [default: the agent's own]
+    /// The datacenter that answers the request. A command for one agent refuses any other than its own. [default: the agent's own]
     #[arg(long, value_name = "name", help_heading = HEADING)]
     pub datacenter: Option<String>,
     /// Accept a response from any server, even if it is older than the leader's state.
@@ -40,6 +40,14 @@ pub struct Target {
 }
 
 impl Target {
+    /// Whether a flag makes sense only with TLS.
+    pub fn has_tls_flags(&self) -> bool {
+        [&self.ca_file, &self.ca_path, &self.client_cert, &self.client_key, &self.tls_server_name]
+            .into_iter()
+            .flatten()
+            .any(|it| !it.is_empty())
+    }
+
     /// The flags with which another command reaches the same data, each after a space. The secret of -token is omitted.
     pub fn to_flags(&self) -> String {
         let flags = [

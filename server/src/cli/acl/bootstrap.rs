@@ -24,7 +24,7 @@ pub(crate) struct Bootstrap {
     #[arg(long, value_name = "path")]
     data_dir: Option<PathBuf>,
     /// Print nothing but the secret of the new token.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "format")]
     secret_only: bool,
     /// A file with the secret for the token, or `-` for the standard input. [default: a random one]
     #[arg(value_name = "FILE")]

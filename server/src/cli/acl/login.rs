@@ -34,7 +34,12 @@ pub(crate) struct Login {
     #[arg(long, value_name = "path")]
     token_sink_file: Option<String>,
     /// The address to which the OIDC provider sends the browser back.
-    #[arg(long, default_value = "localhost:8550", value_name = "address")]
+    #[arg(
+        long,
+        conflicts_with = "bearer_token_file",
+        default_value = "localhost:8550",
+        value_name = "address"
+    )]
     oidc_callback_listen_addr: String,
     /// An addition to the token's description. May be repeated.
     #[arg(long, value_name = "key=value", value_parser = assignment)]
@@ -54,6 +59,11 @@ impl Login {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let method = self.method.as_ref().ok_or_else(|| missing("method"))?;
         let sink = self.token_sink_file.as_ref().ok_or_else(|| missing("token-sink-file"))?;
+        if self.target.token.is_some() || self.target.token_file.is_some() {
+            return Err(Failure::new(
+                "A login sends no token. Name its credential with -bearer-token-file",
+            ));
+        }
         let meta: BTreeMap<_, _> = self.meta.iter().cloned().collect();
         let mut body = json!({ "AuthMethod": method, "Meta": meta });
         let uses_browser = self.kind.as_deref() == Some("oidc") && self.bearer_token_file.is_none();

@@ -120,7 +120,8 @@ impl SetAgentToken {
         };
         let path = format!("/v1/agent/token/{prefix}{kind}");
         let body = json!({ "Token": token.trim() }).to_string();
-        let reply = connect(&self.target, terminal)?.put(&path, &[], body).and_then(Reply::ok);
+        let reply =
+            Client::local(&self.target, terminal)?.put(&path, &[], body).and_then(Reply::ok);
         reply.map_err(|error| format!("Failed to set ACL token {kind:?}: {error}"))?;
         terminal.line(format!("ACL token {kind:?} set successfully"));
         Ok(())

@@ -32,7 +32,7 @@ pub(crate) enum Template {
         #[arg(long, value_name = "name")]
         name: Option<String>,
         /// A variable of the template.
-        #[arg(long, value_name = "name:value")]
+        #[arg(long, value_name = "name:value", conflicts_with = "file")]
         var: Vec<String>,
         /// A file with the template's name and variables, instead of -name and -var.
         #[arg(long, value_name = "path")]

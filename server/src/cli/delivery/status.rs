@@ -23,10 +23,10 @@ pub(crate) struct Status {
     #[arg(long)]
     wait: bool,
     /// How long to wait, besides those 17s.
-    #[arg(long, value_name = "duration", default_value = "5m", value_parser = duration::parse)]
+    #[arg(long, requires = "wait", value_name = "duration", default_value = "5m", value_parser = duration::parse)]
     timeout: Duration,
     /// The fewest instances to wait for.
-    #[arg(long, value_name = "number", default_value_t = 1)]
+    #[arg(long, requires = "wait", value_name = "number", default_value_t = 1)]
     instances: usize,
     #[command(flatten)]
     format: Format,

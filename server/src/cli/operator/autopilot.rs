@@ -40,8 +40,6 @@ pub(crate) struct Health {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -110,8 +108,6 @@ pub(crate) struct State {
     format: String,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]

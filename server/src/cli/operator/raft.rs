@@ -105,8 +105,6 @@ pub(crate) struct ListPeers {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -160,8 +158,6 @@ pub(crate) struct RemovePeer {
     id: String,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl RemovePeer {
@@ -194,8 +190,6 @@ pub(crate) struct TransferLeader {
     id: String,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -16,8 +16,6 @@ pub(crate) struct GetConfig {
     format: Format,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl GetConfig {
@@ -70,8 +68,6 @@ pub(crate) struct SetConfig {
     upgrade_version_tag: Option<String>,
     #[command(flatten)]
     target: Target,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 impl SetConfig {

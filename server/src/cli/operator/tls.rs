@@ -7,10 +7,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tribune_base::time::WallTime;
 
-use crate::cli::authority::Plain;
-use crate::cli::client::Reply;
+use crate::cli::client::{Client, Reply};
 use crate::cli::format::{Format, print_json};
 use crate::cli::table;
+use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
 /// Show how far each agent uses TLS, and the next step towards requiring it
@@ -22,7 +22,7 @@ pub(crate) struct Tls {
     #[command(flatten)]
     format: Format,
     #[command(flatten)]
-    plain: Plain,
+    target: Target,
 }
 
 #[derive(Deserialize)]
@@ -36,8 +36,9 @@ struct Member {
 impl Tls {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let query: &[_] = if self.wan { &[("wan", "1")] } else { &[] };
-        let members =
-            self.plain.connect(terminal)?.get("/v1/agent/members", query).and_then(Reply::json);
+        let members = Client::local(&self.target, terminal)?
+            .get("/v1/agent/members", query)
+            .and_then(Reply::json);
         let mut members: Vec<Member> =
             members.map_err(|error| format!("Error retrieving members: {error}"))?;
         // A failed agent counts, because it may return with its old settings.

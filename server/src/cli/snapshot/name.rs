@@ -9,7 +9,7 @@ use crate::cli::client::{Client, RequestError};
 /// What can be added, in the order in which the name has it.
 pub(super) const PARTS: [&str; 4] = ["version", "dc", "node", "status"];
 
-/// Inserts facts about the agent before the extension of `path`.
+/// Inserts facts about the agent before the extension of `path`. The datacenter is that of the backup.
 pub(super) fn with_parts(
     path: &Path,
     wanted: &[String],
@@ -18,7 +18,11 @@ pub(super) fn with_parts(
     if wanted.is_empty() {
         return Ok(path.to_owned());
     }
-    Ok(insert(path, wanted, &client.get("/v1/agent/self", &[])?.json()?))
+    let mut agent: Value = client.get("/v1/agent/self", &[])?.json()?;
+    if let Some((_, named)) = client.api.shared.iter().find(|it| it.0 == "dc" && !it.1.is_empty()) {
+        agent["Config"]["Datacenter"] = named.as_str().into();
+    }
+    Ok(insert(path, wanted, &agent))
 }
 
 fn insert(path: &Path, wanted: &[String], agent: &Value) -> PathBuf {

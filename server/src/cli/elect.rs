@@ -27,7 +27,7 @@ use crate::program::{Program, exit_code};
 #[derive(Args, Debug)]
 pub(crate) struct Elect {
     /// The name of this candidate. The default is the agent's node and the id of this process.
-    #[arg(long, value_name = "string")]
+    #[arg(long, value_name = "string", requires = "args")]
     id: Option<String>,
     #[command(flatten)]
     timing: Timing,
@@ -39,7 +39,7 @@ pub(crate) struct Elect {
     #[arg(value_name = "name", default_value = "", hide_default_value = true)]
     name: String,
     /// The command and its arguments. Without one, the leader is shown; the exit code is 2 if there is none.
-    #[arg(value_name = "command")]
+    #[arg(value_name = "command", conflicts_with = "format")]
     args: Vec<String>,
 }
 

@@ -81,9 +81,9 @@ impl Exec {
         terminal
             .line(format!("{completed} / {} node(s) completed / acknowledged", responses.len()));
         if responses.is_empty() {
-            terminal.note(
-                "No node responded. Agents run commands only with disable_remote_exec = false.",
-            );
+            let why =
+                "No node responded. Agents run commands only with disable_remote_exec = false.";
+            return Err(Failure { code: 2, ..Failure::new(why) });
         }
         let succeeded = responses.values().all(|it| it.exit_code.as_deref() == Some("0"));
         if succeeded { Ok(()) } else { Err(Failure::silent(2)) }
@@ -94,7 +94,7 @@ impl Exec {
             return Err(Failure::new("The wait time must be positive"));
         }
         let mut job = Job { wait: self.wait.as_nanos() as u64, ..Job::default() };
-        match self.shell.program(&self.args) {
+        match self.shell.program(&self.args)? {
             Some(_) if self.args == ["-"] => job.script = Some(json::base64(&terminal.data("-")?)),
             Some(Program::Shell(line)) => job.command = Some(line),
             Some(Program::Words(words)) => job.args = Some(words),

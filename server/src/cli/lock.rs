@@ -5,7 +5,7 @@ pub(super) mod resource;
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use tribune_base::duration;
 use tribune_client::blocking::block_on;
 
@@ -13,23 +13,24 @@ use super::client::Client;
 use super::shell::Shell;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
-use crate::program::{Program, ending};
+use crate::program::{Program, ending, exit_code};
 use contender::{Cause, Contender, Timing};
 use resource::{LOCK_KEY, Resource, Semaphore};
 
 /// Run a command while holding a lock or a semaphore
 #[derive(Args, Debug)]
 pub(crate) struct Lock {
-    /// Exit with 2 if the command fails.
-    #[arg(long)]
-    child_exit_code: bool,
+    /// If the command fails, exit with 2 instead of its code, or with =false, with 0. A lost lock never gives 0.
+    #[arg(long, value_name = "bool", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", action = ArgAction::Set)]
+    child_exit_code: Option<bool>,
     /// How often a failed read of the lock is repeated, a second apart, before the lock counts as lost.
     #[arg(long, default_value_t = 3, value_name = "int")]
     monitor_retry: u32,
     /// How many commands may run at the same time. More than one makes the lock a semaphore.
     #[arg(long = "n", default_value_t = 1, value_name = "int")]
     limit: isize,
-    /// The name of the session. The default contains the command.
+    /// The name of the session. The default has the name of the program.
     #[arg(long, value_name = "string")]
     name: Option<String>,
     /// Pass the standard input to the command.
@@ -41,7 +42,7 @@ pub(crate) struct Lock {
     #[arg(long, value_name = "duration", value_parser = duration::parse)]
     timeout: Option<Duration>,
     /// The former name of -timeout.
-    #[arg(long = "try", value_name = "duration", value_parser = duration::parse)]
+    #[arg(long = "try", conflicts_with = "timeout", value_name = "duration", value_parser = duration::parse)]
     try_for: Option<Duration>,
     #[command(flatten)]
     timing: Timing,
@@ -67,7 +68,7 @@ impl Lock {
             self.prefix.as_deref().unwrap_or_default().trim_matches('/'),
             after_dashes(&self.args),
         );
-        let Some(program) = self.shell.program(args).filter(|_| !prefix.is_empty()) else {
+        let Some(program) = self.shell.program(args)?.filter(|_| !prefix.is_empty()) else {
             return Err(Failure::new("Key prefix and child command must be specified"));
         };
         let (client, _) = Client::reach(&self.target, terminal)?;
@@ -81,7 +82,7 @@ impl Lock {
             );
             Resource::Semaphore(Semaphore { prefix: prefix.to_owned(), limit })
         };
-        let default_name = || format!("Tribune lock for '{}' at '{prefix}'", args.join(" "));
+        let default_name = || format!("Tribune lock for '{}' at '{prefix}'", public_name(&args[0]));
         let name = self.name.clone().unwrap_or_else(default_name);
         block_on(&client.runtime, async {
             let mut contender = Contender::new(&client.api, resource, name, self.timing).await?;
@@ -107,13 +108,23 @@ impl Lock {
         match cause {
             Cause::Finished => self.trace(terminal, "Child terminated, releasing lock"),
             Cause::Interrupted => self.trace(terminal, "Shutdown triggered, child terminated"),
-            Cause::Lost(why) => terminal.note(format!("Lock lost, child terminated: {why}")),
+            Cause::Lost(why) => {
+                let code = if self.child_exit_code == Some(true) { 2 } else { 1 };
+                return Err(Failure {
+                    code,
+                    ..format!("Lock lost, child terminated: {why}").into()
+                });
+            }
         }
         if status.success() {
             return Ok(());
         }
         terminal.note(format!("Error running handler: {}", ending(status)));
-        if self.child_exit_code { Err(Failure::silent(2)) } else { Ok(()) }
+        match self.child_exit_code {
+            None => Err(Failure::silent(exit_code(status))),
+            Some(true) => Err(Failure::silent(2)),
+            Some(false) => Ok(()),
+        }
     }
 
     fn trace(&self, terminal: &mut Terminal<'_>, step: &str) {
@@ -121,6 +132,12 @@ impl Lock {
             terminal.line(step);
         }
     }
+}
+
+/// The program with which a line begins. Its arguments and variables may be secrets.
+fn public_name(line: &str) -> &str {
+    let is_path = |word: &&str| word.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
+    line.split_whitespace().next().filter(is_path).unwrap_or("sh")
 }
 
 /// The words of a command, which may follow `--`.

@@ -6,15 +6,33 @@ use crate::program::Program;
 
 #[derive(Args, Debug)]
 pub(super) struct Shell {
-    /// Run the program with a shell: the one in the variable SHELL, or /bin/sh. The default is true.
-    #[arg(long, value_name = "bool", num_args = 0..=1, require_equals = true,
+    /// Join the words into a line for the shell in the variable SHELL, or /bin/sh. By default, one word is such a line, and
+    /// several are a program and its arguments.
+    #[arg(long, value_name = "bool", requires = "args", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", action = ArgAction::Set)]
     shell: Option<bool>,
 }
 
 impl Shell {
     /// The program in `args`, unless they are empty.
-    pub(super) fn program(&self, args: &[String]) -> Option<Program> {
-        Program::from_args(args, self.shell != Some(false))
+    pub(super) fn program(&self, args: &[String]) -> Result<Option<Program>, String> {
+        if self.shell.is_none()
+            && let Some(word) = operator_in(args)
+        {
+            return Err(format!(
+                "Error! No shell reads several words, so {word:?} would be an argument. For a shell, quote the \
+                 whole command as one word. For such an argument, add -shell=false"
+            ));
+        }
+        Ok(Program::from_args(args, self.shell.unwrap_or(args.len() == 1)))
     }
+}
+
+/// The first of several words that is only an operator of the shell, such as `&&`, `>` or `2>&1`.
+pub(super) fn operator_in(words: &[String]) -> Option<&String> {
+    words.iter().skip(1).find(|word| {
+        let rest = word.trim_start_matches(|it: char| it.is_ascii_digit());
+        let rest = ["&1", "&2"].iter().find_map(|it| rest.strip_suffix(it)).unwrap_or(rest);
+        !rest.is_empty() && rest.chars().all(|it| "&|;<>".contains(it))
+    })
 }

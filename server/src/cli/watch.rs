@@ -52,7 +52,7 @@ pub(crate) struct Watch {
     shell: Shell,
     /// Print each change with the old and the new row, as JSON, until interrupted. For all types except
     /// checks and event.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["args", "shell"])]
     stream: bool,
     #[command(flatten)]
     target: Target,
@@ -64,7 +64,10 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let plan = self.plan()?;
+        let (plan, program) = (self.plan()?, self.shell.program(&self.args)?);
+        if self.kind.as_deref() == Some("event") {
+            Client::local(&self.target, terminal)?;
+        }
         let (client, node) = Client::reach(&self.target, terminal)?;
 
         let mut watcher = Watcher::new(client.api.clone(), plan);
@@ -77,7 +80,6 @@ impl Watch {
             }
             return self.print_changes(&client, terminal);
         }
-        let program = self.shell.program(&self.args);
         block_on(&client.runtime, async {
             let mut signals = Signals::new([]).map_err(|it| format!("Error watching: {it}"))?;
             let mut is_ready = false;

@@ -69,8 +69,8 @@ fn lock_reports_the_results_of_its_command_and_cleans_up() {
     let agent = agent(&[]);
     check(&agent, "lock l", 1, "Key prefix and child command must be specified");
     check(&agent, "lock -n=0 l true", 1, "Lock holder limit must be positive");
-    check(&agent, "lock -try=1ms l echo $CONSUL_LOCK_HELD", 0, "true");
-    check(&agent, "lock l false", 0, "Error running handler: exit status 1");
+    check(&agent, "lock -try=1ms l printenv CONSUL_LOCK_HELD", 0, "true");
+    check(&agent, "lock l false", 1, "Error running handler: exit status 1");
     check(&agent, "lock -n=2 -child-exit-code l false", 2, "exit status 1");
     check(&agent, "lock -shell=false l /nope", 1, "no such file");
     assert_eq!(agent.get("/v1/kv/l?recurse").status, 404);
@@ -95,7 +95,7 @@ fn the_command_of_a_killed_holder_ends_and_the_next_one_gets_a_greater_token() {
 #[ignore = "use .ci/run processes"]
 fn a_command_is_killed_if_the_session_cannot_be_renewed() {
     let agent = agent(&[]);
-    let args = ["lock", "-ttl=2s", "-lock-delay=1s", "l", "trap '' TERM;", WORK];
+    let args = ["lock", "-ttl=2s", "-lock-delay=1s", "-shell", "l", "trap '' TERM;", WORK];
     let mut holder = Background::start(&agent, &args);
     holder.token();
     agent.signal("STOP");

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use tribune_delivery::{CONFIG_ERROR, Kind, Settings};
 
 use super::client::Client;
+use super::shell::operator_in;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 use flags::Flags;
@@ -61,13 +62,18 @@ impl Env {
         let mut flags = self.flags.settings.clone();
         let block = |path: &String| json!({ "path": path, "name": path.strip_prefix('/') });
         flags["prefix"] = self.prefix.iter().map(block).collect();
+        let refuse = |why: String| Err(Failure { code: CONFIG_ERROR, ..why.into() });
         match (self.args.first(), flags.pointer("/exec/command").filter(|it| *it != "")) {
             (None, _) => {}
             (Some(word), Some(_)) => {
-                terminal
-                    .note(format!("Warning: -exec names the program, so {word:?} does not run"));
+                return refuse(format!("-exec names a program, and so does {word:?}. Remove one"));
             }
             (Some(_), None) => {
+                if let Some(word) = operator_in(&self.args) {
+                    return refuse(format!(
+                        "No shell reads several words, so {word:?} would be an argument. Quote the whole command as one word"
+                    ));
+                }
                 if needs_shell(&self.args) {
                     terminal.note("Warning: no shell reads several words. For a shell, quote the whole command");
                 }
@@ -82,8 +88,7 @@ impl Env {
 fn needs_shell(words: &[String]) -> bool {
     let [program, _, ..] = words else { return false };
     let is_script = |it: &str| it.starts_with('-') && it.ends_with('c') && program.ends_with("sh");
-    let is_syntax =
-        |it: &str| it.contains(['$', '`']) || ["|", "||", "&&", ";", "<", ">", ">>"].contains(&it);
+    let is_syntax = |it: &str| it.contains(['$', '`']);
     program.contains('=')
         || words.iter().map(String::as_str).take_while(|it| !is_script(it)).any(is_syntax)
 }

@@ -23,10 +23,10 @@ use crate::signal;
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Timing {
     /// The lock is lost if the servers get no renewal for this long. At least 1s.
-    #[arg(long, default_value = "15s", value_name = "duration", value_parser = duration::parse)]
+    #[arg(long, requires = "args", default_value = "15s", value_name = "duration", value_parser = duration::parse)]
     ttl: Duration,
-    /// How long a lost lock stays free, so that its command can stop. At most 60s.
-    #[arg(long, default_value = "15s", value_name = "duration", value_parser = duration::parse)]
+    /// How long a lost lock or slot stays unused, so that its command can stop. At most 60s.
+    #[arg(long, requires = "args", default_value = "15s", value_name = "duration", value_parser = duration::parse)]
     lock_delay: Duration,
 }
 

@@ -1,7 +1,8 @@
 //! Locks and semaphores, with the keys and flags that the original's clients use.
 //!
 //! A lock is one key. A semaphore is a prefix: each contender locks a key there that has the name of its
-//! session, and the key `.lock` lists the holders. A holder without its own key has ended.
+//! session, and the key `.lock` lists the holders. A holder without its own key has ended. It keeps its slot
+//! while that key has a lock delay, which the servers begin unless the holder has deleted the key itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -80,8 +81,10 @@ impl Resource {
     /// Whether the session holds the resource with these keys.
     pub(super) fn is_held(&self, session: &Session, pairs: &[Pair]) -> Result<bool, LockError> {
         Ok(match self {
-            Self::Lock(_) => pairs.iter().any(|it| it.session.as_ref() == Some(&session.id)),
-            Self::Semaphore(it) => it.holders(pairs)?.holders.contains_key(&session.id),
+            Self::Lock(_) => has_key(&session.id, pairs),
+            Self::Semaphore(it) => {
+                it.holders(pairs)?.holders.contains_key(&session.id) && has_key(&session.id, pairs)
+            }
         })
     }
 
@@ -140,13 +143,15 @@ async fn acquire_lock(
 
 impl Semaphore {
     async fn acquire(&self, session: &Session, deadline: Option<Instant>) -> Result<(), LockError> {
-        let query = [("acquire", &*session.id), ("flags", SEMAPHORE_FLAGS)];
-        let mut changes = self.follow(session);
+        let (mut changes, mut is_delayed) = (self.follow(session), false);
         loop {
             // This changes nothing, unless the key is new or an operator has deleted it.
-            session.api.put_key(&self.key(&session.id), &query, "").await?;
-            changes.wait = wait(deadline);
-            let mut list = self.holders(&changes.next().await?.pairs()?)?;
+            self.lock_key_of(&session.id, session).await?;
+            // The end of a lock delay changes no key.
+            changes.wait = wait(deadline).min(if is_delayed { RETRY } else { WAIT_MAX });
+            let pairs = changes.next().await?.pairs()?;
+            let mut list = self.holders(&pairs)?;
+            is_delayed = self.remove_ended(session, &mut list, &pairs).await?;
             list.holders.insert(session.id.clone(), true);
             if self.limit < list.holders.len() {
                 check_deadline(deadline)?;
@@ -158,28 +163,58 @@ impl Semaphore {
 
     async fn release(&self, session: &Session) -> Result<(), LockError> {
         session.api.delete_key(&self.key(&session.id), &[]).await?;
-        // If the list has changed meanwhile, its next writer removes this session.
-        let list = self.holders(&self.follow(session).next().await?.pairs()?)?;
-        self.write(session, &list).await?;
-        Ok(())
+        loop {
+            let pairs = self.follow(session).next().await?.pairs()?;
+            let mut list = self.holders(&pairs)?;
+            let was_listed = list.holders.remove(&session.id).is_some();
+            // A session that has ended leaves this to the next contender.
+            _ = self.remove_ended(session, &mut list, &pairs).await;
+            if self.write(session, &list).await? || !was_listed {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Removes the holders that have ended, except those whose lock delay lasts. Returns whether there are such.
+    async fn remove_ended(
+        &self,
+        session: &Session,
+        list: &mut Holders,
+        pairs: &[Pair],
+    ) -> Result<bool, RequestError> {
+        let mut is_delayed = false;
+        for id in Vec::from_iter(list.holders.keys().filter(|it| !has_key(it, pairs)).cloned()) {
+            if self.lock_key_of(&id, session).await? {
+                session.api.delete_key(&self.key(&id), &[]).await?;
+                list.holders.remove(&id);
+            } else {
+                is_delayed = true;
+            }
+        }
+        Ok(is_delayed)
+    }
+
+    /// Tries to lock the key of the contender `id`.
+    async fn lock_key_of(&self, id: &str, session: &Session) -> Result<bool, RequestError> {
+        let query = [("acquire", &*session.id), ("flags", SEMAPHORE_FLAGS)];
+        session.api.put_key(&self.key(id), &query, "").await?.applied()
     }
 
     fn follow(&self, session: &Session) -> BlockingQuery {
         BlockingQuery::new(&session.api, &kv::path(&self.key("")), &[("recurse", "")])
     }
 
-    /// The holders that have not ended.
+    /// The holders that `.lock` lists.
     fn holders(&self, pairs: &[Pair]) -> Result<Holders, LockError> {
         let Some(pair) = pairs.iter().find(|it| it.key == self.key(LOCK_KEY)) else {
             return Ok(Holders { limit: self.limit, holders: BTreeMap::new(), modify_index: 0 });
         };
         let list = serde_json::from_slice::<Holders>(&pair.value()).ok();
         let list = list.filter(|_| pair.flags.to_string() == SEMAPHORE_FLAGS);
-        let mut list = list.ok_or(LockError::OtherUse("semaphore"))?;
+        let list = list.ok_or(LockError::OtherUse("semaphore"))?;
         if list.limit != self.limit {
             return Err(LockError::OtherLimit { stored: list.limit, local: self.limit });
         }
-        list.holders.retain(|id, _| pairs.iter().any(|it| it.session.as_ref() == Some(id)));
         Ok(Holders { modify_index: pair.modify_index, ..list })
     }
 
@@ -196,6 +231,11 @@ impl Semaphore {
     fn key(&self, name: &str) -> String {
         format!("{}/{name}", self.prefix)
     }
+}
+
+/// Whether a session has locked one of these keys.
+fn has_key(session: &str, pairs: &[Pair]) -> bool {
+    pairs.iter().any(|it| it.session.as_deref() == Some(session))
 }
 
 fn check_deadline(deadline: Option<Instant>) -> Result<(), LockError> {

@@ -44,6 +44,7 @@ fn a_handler_runs_once_per_change_and_its_failure_ends_the_watch() {
         "-tag=a",
         "-tag=b",
         "-passingonly=true",
+        "-shell",
         "read got; case $CONSUL_INDEX$got in '7[1]') ;; '9[3]') exit 3 ;; *)",
         "exit 4 ;; esac",
     ];

@@ -63,9 +63,7 @@ fn the_settings_of_envconsul_give_its_variables() {
         assert!(log.contains(part), "{part}: {log}");
     }
     assert!(run("", "-prefix=app/test echo $A").1.contains("no shell"));
-    assert!(
-        run("", "-prefix=app/test -exec=printenv false").1.ends_with("does not run A=1 PIN_1=2")
-    );
+    assert_eq!(run("", "-prefix=app/test -exec=printenv false").0, Some(15));
     assert_eq!(place.run("env -v", &[]), place.run("version", &[]));
     assert_eq!(place.run("kv get app//test/A", &[]).1, "1\n");
     assert_eq!(place.run("kv get -keys app//test/A", &[]).1, "app/test/A\n");

@@ -19,12 +19,14 @@ pub(crate) struct ObjectCommand {
     pub(super) kind: &'static Kind,
     pub(super) verb: Verb,
     flags: ArgMatches,
-    format: Format,
+    /// A deletion has none.
+    format: Option<Format>,
     target: Target,
 }
 
 impl ObjectCommand {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        self.check_flags()?;
         let client = connect(&self.target, terminal)?;
         let (kind, noun) = (self.kind, self.kind.noun());
         let mut put = |path: &str, old: Value, failure: &str| {
@@ -39,7 +41,7 @@ impl ObjectCommand {
             }
             Ok::<_, Failure>(written)
         };
-        let value = match self.verb {
+        let mut value = match self.verb {
             Verb::Create => put(
                 &format!("/v1/acl/{}", kind.name),
                 json!({}),
@@ -60,27 +62,66 @@ impl ObjectCommand {
             Verb::List => {
                 kind.list(&client, self.value("method").map(|it| ("authmethod", it)).as_slice())?
             }
-            Verb::Delete => {
-                let id = self.id(&client)?;
-                // As in the original, the deletion of an unknown object succeeds.
-                let known = client.get_for_hint(&kind.path(&id), &[]);
-                let reply = client.delete(&kind.path(&id), &[]).and_then(Reply::ok);
-                reply.map_err(|error| format!("Error deleting {noun} {id:?}: {error}"))?;
-                terminal.line(format!("{} {id:?} deleted successfully", capitalize(&noun)));
-                if known.is_some_and(|it| it.status == 404 || is_unknown_token(&it)) {
-                    let list = format!("`tribune acl {} list` shows those that exist.", kind.name);
-                    let advice = if kind.name == TOKEN.name { NO_ACCESSOR } else { &list };
-                    terminal.note(format!("Warning: nothing was deleted. {advice}"));
-                }
-                return Ok(());
-            }
+            Verb::Delete => return self.delete(&client, terminal),
         };
+        if matches!(self.verb, Verb::List | Verb::Update) {
+            remove_secrets(&mut value);
+        }
         if self.is_set("secret-only") {
             return print::secret(&value, terminal);
         }
         let show = if self.verb == Verb::List { print::list } else { print::object };
-        print::either(&self.format, terminal, &value, &show(kind, &value, self.is_set("meta")));
+        if let Some(format) = &self.format {
+            print::either(format, terminal, &value, &show(kind, &value, self.is_set("meta")));
+        }
         Ok(())
+    }
+
+    /// Refuses flags of which one would have no effect.
+    fn check_flags(&self) -> Result<(), String> {
+        let is_given = |flag: &&str| self.is_set(flag) || self.value(flag).is_some();
+        // An update takes a new name.
+        let name = (self.verb != Verb::Update).then_some("name");
+        let mut selectors = ["self", "accessor-id", "id"].into_iter().chain(name).filter(is_given);
+        if let (Some(first), Some(second)) = (selectors.next(), selectors.next()) {
+            return Err(format!("Cannot specify both -{first} and -{second}"));
+        }
+        let templates = ["templated-policy", "append-templated-policy", "replace-templated-policy"];
+        if is_given(&"var") && !templates.iter().any(is_given) {
+            return Err("-var needs a flag with the name of a templated policy".to_owned());
+        }
+        Ok(())
+    }
+
+    fn delete(&self, client: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let (kind, noun, id) = (self.kind, self.kind.noun(), self.id(client)?);
+        // As in the original, the deletion of an unknown object succeeds.
+        let known = client.get_for_hint(&kind.path(&id), &[]);
+        let reply = client.delete(&kind.path(&id), &[]).and_then(Reply::ok);
+        reply.map_err(|error| format!("Error deleting {noun} {id:?}: {error}"))?;
+        if kind.name == TOKEN.name && known.as_ref().is_none_or(|it| it.status != 200) {
+            self.refuse_secret(&id, terminal)?;
+        }
+        terminal.line(format!("{} {id:?} deleted successfully", capitalize(&noun)));
+        if known.is_some_and(|it| it.status == 404 || is_unknown_token(&it)) {
+            let list = format!("`tribune acl {} list` shows those that exist.", kind.name);
+            terminal.note(format!("Warning: nothing was deleted. {list}"));
+        }
+        Ok(())
+    }
+
+    /// Fails if `id` is the secret of a token, which then still works.
+    fn refuse_secret(&self, id: &str, terminal: &Terminal<'_>) -> Result<(), String> {
+        let target = Target { token: Some(id.to_owned()), ..self.target.clone() };
+        let reply = connect(&target, terminal)?.get("/v1/acl/token/self", &[]);
+        match reply.and_then(Reply::json::<Value>) {
+            Ok(token) => Err(format!(
+                "Error! Nothing was deleted: this is the secret of a token. To delete it, write -accessor-id={}",
+                text(&token["AccessorID"])
+            )),
+            Err(error) if error.is_forbidden() => Ok(()),
+            Err(error) => Err(format!("Error checking that the token is deleted: {error}")),
+        }
     }
 
     /// Returns the values of a flag. It has none if this subcommand lacks it.
@@ -138,6 +179,15 @@ impl ObjectCommand {
     }
 }
 
+/// Removes the secret of a token, or of each in a list.
+fn remove_secrets(value: &mut Value) {
+    if let Some(all) = value.as_array_mut() {
+        all.iter_mut().for_each(remove_secrets);
+    } else if let Some(fields) = value.as_object_mut() {
+        fields.shift_remove("SecretID");
+    }
+}
+
 /// The response is the same for the token in the path and for that of the request.
 fn is_unknown_token(reply: &Reply) -> bool {
     reply.status == 403 && reply.body.trim_ascii_end() == UNKNOWN_TOKEN.as_bytes()
@@ -182,14 +232,16 @@ impl Kind {
         let plural = self.plural.replace('-', " ");
         let verbs = VERBS.into_iter().filter(|it| it.1 != Verb::Clone || self.name == TOKEN.name);
         let verbs = verbs.map(|(name, verb)| {
-            let command = Command::new(name).args(self.flags(verb).map(argument));
+            let mut command = Command::new(name).args(self.flags(verb).map(argument));
+            if verb != Verb::Delete {
+                command = Format::augment_args(command);
+            }
             let what = if verb == Verb::List {
                 format!("all {plural}")
             } else {
                 format!("one {}", self.noun())
             };
-            Target::augment_args(Format::augment_args(command))
-                .about(format!("{} {what}", capitalize(name)))
+            Target::augment_args(command).about(format!("{} {what}", capitalize(name)))
         });
         Command::new(self.name).about(format!("Manage {plural}")).subcommands(verbs)
     }
@@ -218,8 +270,9 @@ impl FromArgMatches for ObjectCommand {
         });
         let (kind, verb, flags) =
             found.ok_or_else(|| clap::Error::new(ErrorKind::InvalidSubcommand))?;
-        let (format, target) =
-            (Format::from_arg_matches(&flags)?, Target::from_arg_matches(&flags)?);
+        let format =
+            (verb != Verb::Delete).then(|| Format::from_arg_matches(&flags)).transpose()?;
+        let target = Target::from_arg_matches(&flags)?;
         Ok(Self { kind, verb, flags, format, target })
     }
 
@@ -229,7 +282,8 @@ impl FromArgMatches for ObjectCommand {
 }
 
 fn argument(&(name, _, effect, help): &Flag) -> Arg {
-    let arg = Arg::new(name).long(name).help(help);
+    let excluded: &[_] = if name == "secret-only" { &["format", "meta"] } else { &[] };
+    let arg = Arg::new(name).long(name).help(help).conflicts_with_all(excluded);
     if matches!(effect, Effect::Switch | Effect::True(_) | Effect::Keep(_)) {
         arg.action(ArgAction::SetTrue)
     } else if matches!(effect, Effect::Replace(..) | Effect::Append(..)) {

@@ -4,18 +4,18 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, json};
 use tribune_api::flags::{FOLDER, file};
 use tribune_client::blocking::block_on;
-use tribune_client::kv::{Pair, path};
+use tribune_client::kv::path;
 
 use crate::cli::client::Client;
 use crate::cli::kv::change::{Change, FlagRules};
+use crate::cli::kv::hides_some;
 use crate::cli::kv::transaction::Writer;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Flags {
-    /// Print the flags of a set as a file for flagd, in JSON
-    Export(Set),
+    Export(Export),
     Import(Import),
 }
 
@@ -26,6 +26,16 @@ pub(crate) struct Set {
     set: String,
     #[command(flatten)]
     target: Target,
+}
+
+/// Print the flags of a set as a file for flagd, in JSON
+#[derive(Args, Debug)]
+pub(crate) struct Export {
+    /// Leave out the flags that the token may not read, instead of failing.
+    #[arg(long)]
+    partial: bool,
+    #[command(flatten)]
+    set: Set,
 }
 
 /// Write the flags of a file of flagd, in one transaction
@@ -49,7 +59,7 @@ pub(crate) struct Import {
 impl Flags {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
-            Self::Export(set) => set.export(terminal),
+            Self::Export(command) => command.run(terminal),
             Self::Import(command) => command.run(terminal),
         }
     }
@@ -60,20 +70,16 @@ impl Set {
         let names = self.set.split('/').filter(|it| !it.is_empty());
         names.fold(FOLDER.to_owned(), |folder, name| folder + name + "/")
     }
+}
 
-    fn export(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
-        let (folder, mut flags) = (self.folder(), Map::new());
-        let pairs: Vec<Pair> = client
-            .get(&path(&folder), &[("recurse", "")])
-            .and_then(|it| {
-                if it.is_filtered {
-                    terminal
-                        .note("Warning: the export lacks any flags that the token may not read");
-                }
-                it.pairs()
-            })
-            .map_err(|it| format!("Error reading the flags: {it}"))?;
+impl Export {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = Client::new(&self.set.target, terminal).map_err(|it| it.to_string())?;
+        let (folder, mut flags) = (self.set.folder(), Map::new());
+        let failed = |error| format!("Error reading the flags: {error}");
+        let reply = client.get(&path(&folder), &[("recurse", "")]).map_err(failed)?;
+        let hides_some = hides_some(&client, &folder, &reply).map_err(failed)?;
+        let pairs = reply.pairs().map_err(failed)?;
         for pair in pairs {
             let name = pair.key.strip_prefix(&folder).unwrap_or_default();
             if name.is_empty() || name.contains('/') {
@@ -88,6 +94,12 @@ impl Set {
         }
         if flags.is_empty() {
             return Err(format!("{folder} has no flags that the token may read").into());
+        }
+        if hides_some && !self.partial {
+            return Err(format!(
+                "Error! The token may not read all of {folder}. To export only the other flags, add -partial"
+            )
+            .into());
         }
         let file = json!({ "$schema": "https://flagd.dev/schema/v0/flags.json", "flags": flags });
         if let Err(why) = file::import(&file.to_string(), "text") {

@@ -99,13 +99,13 @@ fn commands_reach_names_with_empty_segments_and_dots() {
         String::from_utf8(output.stdout).unwrap()
     };
     let keys = ["../a", "a/./b", "a///b/", "a//b"];
-    run(&["kv", "delete", "-recurse", ""]);
+    run(&["kv", "delete", "-recurse", "/"]);
     for key in keys {
         run(&["kv", "put", key, "x"]);
         assert_eq!(run(&["kv", "get", key]), "x\n");
     }
     let export = run(&["kv", "export"]);
-    run(&["kv", "delete", "-recurse", ""]);
+    run(&["kv", "delete", "-recurse", "/"]);
     run(&["kv", "import", &export]);
     assert_eq!(get(&agent, "/v1/kv/?keys"), json!(keys));
 

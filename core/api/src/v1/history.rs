@@ -1,5 +1,8 @@
 //! `/v1/history/*`: earlier versions of keys.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use bytes::Bytes;
 use chrono::DateTime;
 use tribune_acl::{Needs, Resource};
@@ -8,18 +11,20 @@ use tribune_base::time::WallTime;
 use tribune_state::change_log::BeforeAfter;
 use tribune_state::kv::Entry;
 use tribune_state::kv_history::{self, Command, Keys, Moment, Now, Version};
-use tribune_state::{Author, Topic};
+use tribune_state::{Author, Snapshot, Topic};
+pub use tribune_ui::page::suggests_secret;
 
 use crate::ask::Ask;
 use crate::endpoint::{self, Endpoint, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
-use crate::plan::{Context, Plan, Read};
-use crate::traffic;
+use crate::plan::{Context, Plan, Read, Write};
 use crate::v1::kv::{Row, needs_list, require_key};
 use crate::wire::error::Error;
-use crate::wire::http::Content;
 use crate::wire::http::Method::{Get, Put};
+use crate::wire::http::{Content, Request};
 use crate::wire::json::{Base64, Text, object};
+use crate::wire::parameter::pairs;
+use crate::{diagnosis, traffic};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/history/versions/", versions),
@@ -54,6 +59,60 @@ impl Read {
         {
             *now = Some(present());
         }
+    }
+}
+
+/// A prefix that can mean a folder or a part of a name, and what it matches only as the latter.
+#[derive(Debug)]
+pub struct Ambiguity(Vec<String>);
+
+impl Ambiguity {
+    /// Finds the neighbours if the prefix ends inside the name of a folder, or names a folder and matches other keys too.
+    pub fn find<'a>(prefix: &str, keys: impl Iterator<Item = &'a str>) -> Option<Self> {
+        if prefix.is_empty() || prefix.ends_with('/') {
+            return None;
+        }
+        let rests = keys.filter_map(|it| it.strip_prefix(prefix)?.split_inclusive('/').next());
+        let mut rests = BTreeSet::from_iter(rests);
+        let has_folder = rests.iter().any(|it| it.ends_with('/'));
+        rests.remove("/");
+        (has_folder && !rests.is_empty())
+            .then(|| Self(rests.iter().map(|it| format!("{prefix}{it}")).collect()))
+    }
+}
+
+impl fmt::Display for Ambiguity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the prefix also matches {}", diagnosis::list(&self.0))
+    }
+}
+
+impl Write {
+    /// Refuses a rollback with an [ambiguous](Ambiguity) prefix, unless `request` has the parameter `partial`.
+    ///
+    /// # Errors
+    ///
+    /// The response, which names the neighbours.
+    pub fn check_reach(&self, request: &Request<'_>, state: &Snapshot) -> Result<(), Error> {
+        let [tribune_state::Command::KvHistory(Command::Rollback { keys, to, .. })] =
+            &*self.entry.commands
+        else {
+            return Ok(());
+        };
+        let is_plain = !keys.is_prefix || keys.name.is_empty() || keys.name.ends_with(b"/");
+        if is_plain || pairs(request.query).any(|it| it.0 == "partial") {
+            return Ok(());
+        }
+        // The rollback itself reports a gap in the history.
+        let rows = [Moment::NOW, *to].map(|it| state.all().kv_as_of(keys, it).unwrap_or_default());
+        let names =
+            Vec::from_iter(rows.iter().flatten().map(|it| String::from_utf8_lossy(it.key())));
+        let prefix = String::from_utf8_lossy(&keys.name);
+        Ambiguity::find(&prefix, names.iter().map(|it| &**it)).map_or(Ok(()), |it| {
+            Err(Error::bad(format!(
+                "Nothing was changed: {it}. For the folder, write {prefix}/. For all keys that begin like this, add ?partial"
+            )))
+        })
     }
 }
 

@@ -78,21 +78,24 @@ impl Page for FolderPage<'_> {
 impl Preview<'_> {
     /// The beginning of the value. A name that suggests a secret hides it from people who look at the same screen.
     fn content(&self, name: &str) -> Markup {
-        let name = name.to_lowercase();
-        let is_secret =
-            SECRET_WORDS.split(' ').any(|it| name.contains(it)) || name.ends_with("key");
         let starts_character = |at: &usize| self.value[*at] & 0xc0 != 0x80;
         let end =
             (PREVIEW_LEN..self.value.len()).find(starts_character).unwrap_or(self.value.len());
         html! {
             @match as_text(&self.value[..end]) {
                 Some("") => span.soft { "empty" },
-                _ if is_secret => span.soft { "open to see" },
+                _ if suggests_secret(name) => span.soft { "open to see" },
                 Some(text) => code { (text) @if end < self.value.len() { "…" } },
                 None => span.soft { "binary" },
             }
         }
     }
+}
+
+/// Whether the name of a key suggests that its value is a secret.
+pub fn suggests_secret(name: &str) -> bool {
+    let name = name.to_lowercase();
+    SECRET_WORDS.split(' ').any(|it| name.contains(it)) || name.ends_with("key")
 }
 
 const PREVIEW_LEN: usize = 80;

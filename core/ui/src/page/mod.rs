@@ -36,7 +36,7 @@ pub use datacenters::Datacenters;
 pub use editor::Editor;
 pub use failure::Failure;
 pub use flags::{FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, KillSwitch, Tried};
-pub use folder::{Folder, FolderPage, Found, Preview};
+pub use folder::{Folder, FolderPage, Found, Preview, suggests_secret};
 pub use instance::InstanceDetails;
 pub use instances::{InstanceGroup, InstanceState, Instances};
 pub use keys::{Keys, Pane, Size, TreeRow};

@@ -13,6 +13,7 @@ use tribune_delivery::deployment::{Folder, Verdict};
 
 use super::change::Change;
 use super::transaction::{WriteError, Writer};
+use super::values::Values;
 use super::verify::{self, Watch};
 use super::{Pair, folder, list};
 use crate::cli::client::Client;
@@ -33,9 +34,11 @@ pub(crate) struct Apply {
     /// Allow several transactions, if the changes exceed one.
     #[arg(long)]
     in_parts: bool,
-    /// Show the keys that change, without their values.
-    #[arg(long)]
+    /// Show the keys that change, without their values, also in a terminal.
+    #[arg(long, conflicts_with = "show_values")]
     quiet: bool,
+    #[command(flatten)]
+    values: Values,
     #[command(flatten)]
     source: SourceOptions,
     #[command(flatten)]
@@ -94,20 +97,11 @@ impl Apply {
 
     fn show(&self, plan: &Plan, terminal: &mut Terminal<'_>) {
         let Plan { changes, spared, .. } = plan;
-        let verb = |it: &Change| match (&it.old, &it.new) {
-            (None, _) => "create",
-            (_, None) => "delete",
-            _ => "change",
-        };
         for it in changes {
-            terminal.line(if self.quiet {
-                format!("{} {}", verb(it), one_line(&it.key))
-            } else {
-                it.unified()
-            });
+            if self.quiet { terminal.line(it.brief()) } else { self.values.print(it, terminal) }
         }
         let count =
-            |name| format!("{} to {name}", changes.iter().filter(|it| verb(it) == name).count());
+            |name| format!("{} to {name}", changes.iter().filter(|it| it.verb() == name).count());
         let mut summary = if changes.is_empty() {
             "No changes".to_owned()
         } else {

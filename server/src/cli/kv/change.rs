@@ -105,6 +105,19 @@ impl Change {
         Self { key: self.key, old: self.new, new: self.old }
     }
 
+    pub(crate) const fn verb(&self) -> &'static str {
+        match (&self.old, &self.new) {
+            (None, _) => "create",
+            (_, None) => "delete",
+            _ => "change",
+        }
+    }
+
+    /// The change without its values.
+    pub(crate) fn brief(&self) -> String {
+        format!("{} {}", self.verb(), tribune_client::text::one_line(&self.key))
+    }
+
     /// The change in the format of `diff -u`.
     pub(crate) fn unified(&self) -> String {
         let sides = [self.old.as_ref(), self.new.as_ref()];

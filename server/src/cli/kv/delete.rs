@@ -7,8 +7,8 @@ use std::fmt::Display;
 use clap::Args;
 
 use self::tree::Tree;
-use super::put::MISSING_INDEX;
-use super::{filled_folder, key, path};
+use super::put::{MISSING_CAS, MISSING_INDEX};
+use super::{filled_folder, key, path, reach};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -23,9 +23,12 @@ pub(crate) struct Delete {
     #[arg(long)]
     dry_run: bool,
     /// The ModifyIndex that -cas expects. Must be greater than 0.
-    #[arg(long, default_value_t = 0, value_name = "uint")]
-    modify_index: u64,
-    /// Delete all keys that start with the given prefix. End a folder with a slash: `app` also matches `apple/`.
+    #[arg(long, value_name = "uint")]
+    modify_index: Option<u64>,
+    /// With -recurse: the prefix may end inside the name of a folder, so that `app` also takes `apple/`.
+    #[arg(long, requires = "recurse")]
+    partial: bool,
+    /// Delete all keys that start with the given prefix. End a folder with a slash. / means all keys.
     #[arg(long)]
     recurse: bool,
     #[command(flatten)]
@@ -50,9 +53,13 @@ impl Delete {
         if self.cas && self.recurse {
             return Err(Failure::new("Cannot specify both -cas and -recurse!"));
         }
-        if self.cas && self.modify_index == 0 {
+        if self.cas && self.modify_index.unwrap_or(0) == 0 {
             return Err(Failure::new(MISSING_INDEX));
         }
+        if !self.cas && self.modify_index.is_some() {
+            return Err(Failure::new(MISSING_CAS));
+        }
+        reach::require_prefix(&self.args)?;
         // An older state would give a wrong count, and undo too much.
         let client = Client::new(&Target { stale: false, ..self.target.clone() }, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
@@ -76,7 +83,7 @@ impl Delete {
                 client.get(&path(key), &[]).and_then(Reply::pairs).map_err(|it| failed(&it))?;
             match pairs.first() {
                 None => terminal.note("No key has this name."),
-                Some(pair) if self.cas && pair.modify_index != self.modify_index => {
+                Some(pair) if self.modify_index.is_some_and(|it| it != pair.modify_index) => {
                     return Err(failed(&"CAS failed"));
                 }
                 Some(pair) => {
@@ -86,8 +93,8 @@ impl Delete {
             }
             return Ok(());
         }
-        let index = self.modify_index.to_string();
-        let cas = self.cas.then_some(("cas", index.as_str()));
+        let index = self.modify_index.map(|it| it.to_string());
+        let cas = index.as_deref().map(|it| ("cas", it));
         // With -cas, the caller has just read the key.
         let is_absent = !self.cas && lacks(client, key);
         let deleted = client.delete(&path(key), cas.as_slice()).and_then(Reply::applied);
@@ -114,7 +121,11 @@ impl Delete {
     ) -> Result<(), Failure> {
         let not_deleted =
             |error: &RequestError| format!("Error! Did not delete prefix {prefix}: {error}");
-        let tree = Tree::read(client, prefix);
+        let tree = Tree::read(client, prefix, self.partial);
+        if !self.partial && !reach::is_folder(prefix) {
+            let unknown = |it| format!("{}. {}", not_deleted(it), reach::spellings(prefix));
+            reach::check(prefix, tree.as_ref().map_err(unknown)?.keys.iter().map(String::as_str))?;
+        }
         if self.dry_run {
             tree.map_err(|it| not_deleted(&it))?.preview(terminal);
             return Ok(());

@@ -4,10 +4,14 @@ mod git;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use regex::bytes::Regex;
+use tribune_base::text::shell_word;
 use tribune_client::describe;
 
 use git::Checkout;
@@ -24,6 +28,8 @@ pub(super) struct Directory {
     /// The paths of the folders without any file, each with a final slash.
     pub(super) empty_folders: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// One for each file that may be a local secret.
+    pub(super) errors: Vec<String>,
 }
 
 /// The patterns of `-exclude`, after those for backups.
@@ -62,6 +68,12 @@ const IGNORED: [&str; 20] = [
     "Thumbs.db",
     "desktop.ini",
 ];
+
+/// The first line of a key for TLS, SSH or PGP.
+static PRIVATE_KEY: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new("--- ?BEGIN [A-Z0-9 ]*PRIVATE KEY|PuTTY-User-Key-File-")
+        .expect("the pattern is valid")
+});
 
 const LEN_MAX: u64 = 256 << 20;
 const ENTRIES_MAX: usize = 200_000;
@@ -118,6 +130,11 @@ impl Exclusions {
         let pattern = found.inner().filter(|it| !it.is_whitelist())?.original();
         Some(if BACKUPS.contains(&pattern) { Exclusion::Backup } else { Exclusion::Requested })
     }
+
+    /// Whether a pattern with `!` names the file with this path, or one of its folders.
+    fn includes(&self, name: &str) -> bool {
+        self.0.matched_path_or_any_parents(name, false).is_whitelist()
+    }
 }
 
 pub(super) fn read(root: &Path, exclusions: &Exclusions) -> Result<Directory, String> {
@@ -170,18 +187,14 @@ impl Walk<'_> {
                 continue;
             }
             let git_ignores =
-                git_ignores || self.checkout.ignores(&in_checkout.join(own), is_folder);
+                git_ignores || self.checkout.ignores(&in_checkout.join(&own), is_folder);
             match self.entry(folder, entry).map_err(|it| failed(&entry.path(), &it))? {
                 Some((name, real)) => {
                     self.open.push(real);
                     self.folder(&(name + "/"), git_ignores)?;
                     self.open.pop();
                 }
-                None if git_ignores => self.found.warnings.push(format!(
-                    "{}: git ignores this file, but it is applied unless you add -exclude",
-                    entry.path().display()
-                )),
-                None => {}
+                None => self.refuse_secret(&format!("{folder}{own}"), git_ignores),
             }
         }
         self.checkout.leave();
@@ -189,6 +202,26 @@ impl Walk<'_> {
             self.found.empty_folders.push(folder.to_owned());
         }
         Ok(())
+    }
+
+    /// Adds an error if the file that was just read may be a local secret, and no pattern asks for it.
+    fn refuse_secret(&mut self, name: &str, git_ignores: bool) {
+        let why = if self.exclusions.includes(name) {
+            return;
+        } else if git_ignores {
+            "git ignores this file"
+        } else if self.found.files.get(name).is_some_and(|it| PRIVATE_KEY.is_match(it)) {
+            "this file has a private key"
+        } else if Path::new(name).ends_with(".envrc") {
+            "this file has the variables of a local shell"
+        } else {
+            return;
+        };
+        let [skip, apply] = ["/", "!/"].map(|it| shell_word(&format!("{it}{name}")).to_string());
+        self.found.errors.push(format!(
+            "{}: {why}. To skip it, add -exclude={skip}. To apply it, add -exclude={apply}",
+            self.root.join(name).display()
+        ));
     }
 
     fn excludes(&mut self, name: String, is_folder: bool) -> bool {
@@ -268,7 +301,13 @@ fn write_file(root: &Path, name: &str, content: &[u8]) -> io::Result<()> {
         }
     }
     fs::create_dir_all(path.with_file_name(""))?;
-    fs::write(path, content)
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)?
+        .write_all(content)
 }
 
 fn failed(path: &Path, error: &io::Error) -> String {

@@ -17,6 +17,9 @@ pub(crate) struct Export {
     /// Write a file for each key of the folder into this directory, for `kv apply`.
     #[arg(long, value_name = "path")]
     dir: Option<PathBuf>,
+    /// Leave out the keys that the token may not read, instead of failing.
+    #[arg(long)]
+    partial: bool,
     #[command(flatten)]
     target: Target,
     #[arg(value_name = "KEY_OR_PREFIX")]
@@ -37,8 +40,10 @@ impl Export {
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let prefix = if self.dir.is_some() { folder(prefix)? } else { prefix.to_owned() };
         let (pairs, hides_some) = list(&client, &prefix)?;
-        if hides_some {
-            terminal.note("Warning: the export lacks any keys that the token may not read");
+        if hides_some && !self.partial {
+            return Err(Failure::new(
+                "Error! The token may not read all keys with this prefix. To export only the others, add -partial",
+            ));
         }
         if let Some(root) = &self.dir {
             return write_files(root, &prefix, &pairs, terminal);

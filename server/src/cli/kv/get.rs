@@ -23,13 +23,19 @@ pub(crate) struct Get {
     #[arg(long)]
     detailed: bool,
     /// List the names of the keys that start with the given prefix.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["base64", "detailed"])]
     keys: bool,
-    /// Print all keys that start with the given prefix, with their values.
+    /// Print all keys that start with the given prefix, with their values. With -keys, list the names in all folders.
     #[arg(long)]
     recurse: bool,
     /// With -keys: list names only up to this separator after the prefix.
-    #[arg(long, default_value = "/", value_name = "string")]
+    #[arg(
+        long,
+        requires = "keys",
+        conflicts_with = "recurse",
+        default_value = "/",
+        value_name = "string"
+    )]
     separator: String,
     #[command(flatten)]
     format: Format,
@@ -100,7 +106,7 @@ impl Get {
 
     fn list_keys(&self, client: &Client, prefix: &str) -> Result<Vec<String>, String> {
         let mut query = vec![("keys", "")];
-        if !self.separator.is_empty() {
+        if !self.separator.is_empty() && !self.recurse {
             query.push(("separator", &self.separator));
         }
         found(read(client, prefix, &query).map_err(|error| error.to_string())?)

@@ -1,7 +1,5 @@
 //! `tribune kv history`, `tribune kv diff` and `tribune kv rollback`
 
-use std::collections::BTreeSet;
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
@@ -13,8 +11,11 @@ use tribune_client::blocking::block_on;
 use tribune_client::hidden::{Hidden, Listed};
 
 use super::change::Change;
-use super::{key, path};
+use super::get::found;
+use super::values::Values;
+use super::{key, path, reach};
 use crate::cli::client::{Client, Reply, RequestError};
+use crate::cli::config::open;
 use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -25,6 +26,8 @@ pub(crate) struct History {
     /// List at most this many versions.
     #[arg(long, value_name = "int")]
     limit: Option<u64>,
+    #[command(flatten)]
+    values: Values,
     #[command(flatten)]
     format: Format,
     #[command(flatten)]
@@ -55,6 +58,11 @@ pub(crate) struct Rollback {
     /// Show what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// With -recurse: the prefix may end inside the name of a folder, so that `app` also takes `apple/`.
+    #[arg(long, requires = "recurse")]
+    partial: bool,
+    #[command(flatten)]
+    values: Values,
     #[command(flatten)]
     keys: Keys,
 }
@@ -104,7 +112,7 @@ impl History {
             print_json(&reply.json::<Value>().map_err(failed)?, terminal);
         } else {
             let titles = ["Index", "Time", "Token", "Address", "Agent", "Key", "Value"];
-            terminal.table(&titles, versions.into_iter().map(Version::row));
+            terminal.table(&titles, versions.into_iter().map(|it| it.row(&self.values)));
         }
         Ok(())
     }
@@ -130,21 +138,25 @@ impl Rollback {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let to = self.to.as_deref().ok_or_else(|| Failure::new("Error! Missing -to flag"))?;
         let to = ("to", Some(moment(to)));
+        if self.keys.recurse {
+            reach::require_prefix(&self.keys.args)?;
+        }
         let (reply, differences) = self.keys.differences(terminal, std::slice::from_ref(&to))?;
         let index = reply.index.unwrap_or_default();
         if differences.is_empty() {
             terminal.line("Nothing to roll back: the keys are as they were then");
             return Ok(());
         }
-        self.confirm_neighbours(&differences, terminal)?;
+        self.check_reach(&differences, terminal)?;
         // With the condition, the rollback makes exactly the changes that are printed.
-        let query = [to, ("cas", Some(index.to_string()))];
+        let query =
+            [to, ("cas", Some(index.to_string())), ("partial", self.partial.then(String::new))];
         if !self.dry_run
             && !self.keys.request(terminal, "rollback", &query)?.applied().map_err(failed)?
         {
             return Err(Failure::new("Error! The keys have just changed. Nothing was rolled back"));
         }
-        differences.iter().for_each(|it| terminal.line(it.unified()));
+        differences.iter().for_each(|it| self.values.print(it, terminal));
         if !self.dry_run {
             terminal
                 .line(format!("Success! Rolled back. To undo this, roll back with -to={index}"));
@@ -152,37 +164,16 @@ impl Rollback {
         Ok(())
     }
 
-    /// The prefix `shop/north` also takes the folder `shop/northwest/`.
-    fn confirm_neighbours(
-        &self,
-        differences: &[Change],
-        terminal: &mut Terminal<'_>,
-    ) -> Result<(), Failure> {
+    /// The servers check this too, but not in a dry run, and not those of earlier releases.
+    fn check_reach(&self, differences: &[Change], terminal: &Terminal<'_>) -> Result<(), Failure> {
         let prefix = self.keys.name()?;
-        let folders: BTreeSet<_> = differences
-            .iter()
-            .filter_map(|it| tribune_api::delivery::neighbour(prefix, &it.key))
-            .collect();
-        for folder in &folders {
-            terminal.note(format!(
-                "Warning: this also changes {folder}/. For one folder, write {prefix}/"
-            ));
-        }
-        if folders.is_empty() || self.dry_run || !io::stdin().is_terminal() || !terminal.tty.is_err
-        {
+        if !self.keys.recurse || self.partial || reach::is_folder(prefix) {
             return Ok(());
         }
-        terminal.note("Go on? [y/N]");
-        let answer = BufReader::new(&mut *terminal.input)
-            .lines()
-            .next()
-            .and_then(Result::ok)
-            .unwrap_or_default();
-        if answer.trim_start().starts_with(['y', 'Y']) {
-            Ok(())
-        } else {
-            Err(Failure::new("Nothing was rolled back"))
-        }
+        let listed = open(&self.keys.target, terminal)?.get(&path(prefix), &[("keys", "")]);
+        let current: Vec<String> = found(listed.map_err(failed)?)?;
+        let keys = current.iter().chain(differences.iter().map(|it| &it.key));
+        Ok(reach::check(prefix, keys.map(String::as_str))?)
     }
 }
 
@@ -249,10 +240,11 @@ impl Keys {
 }
 
 impl Version {
-    fn row(self) -> Vec<String> {
+    fn row(self, values: &Values) -> Vec<String> {
         let value = json::base64_decode(&self.value.unwrap_or_default()).unwrap_or_default();
         let value = match str::from_utf8(&value) {
             _ if self.deleted => "(deleted)".to_owned(),
+            _ if values.hides(&self.key) => "(hidden)".to_owned(),
             Ok(text) if text.len() <= VALUE_LEN_MAX && !text.contains(char::is_control) => {
                 text.to_owned()
             }

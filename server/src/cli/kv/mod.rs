@@ -9,8 +9,10 @@ mod get;
 mod history;
 mod import;
 mod put;
+mod reach;
 mod replication;
 pub(super) mod transaction;
+mod values;
 mod verify;
 
 use clap::Subcommand;
@@ -103,10 +105,21 @@ fn folder(name: &str) -> Result<String, String> {
 fn list(client: &Client, prefix: &str) -> Result<(Vec<Pair>, bool), String> {
     let listed = read(client, prefix, &[("recurse", "")]).and_then(|reply| {
         block_on(&client.runtime, client.api.refuse_hidden(&reply, Listed::Keys(prefix)))?;
-        // A long answer counts as filtered under any rules.
-        let hides_some =
-            reply.is_filtered && read(client, prefix, &[("keys", "")])?.ok()?.is_filtered;
+        let hides_some = hides_some(client, prefix, &reply)?;
         Ok((reply.pairs()?, hides_some))
     });
     listed.map_err(|error| format!("Error querying Consul agent: {error}"))
+}
+
+/// Whether the token hides some keys from `reply`, which has those with this prefix.
+pub(super) fn hides_some(
+    client: &Client,
+    prefix: &str,
+    reply: &Reply,
+) -> Result<bool, RequestError> {
+    if !reply.is_filtered || reply.lists_nothing() {
+        return Ok(reply.is_filtered);
+    }
+    // A long answer counts as filtered under any rules.
+    Ok(read(client, prefix, &[("keys", "")])?.ok()?.is_filtered)
 }

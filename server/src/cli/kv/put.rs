@@ -12,7 +12,7 @@ use crate::cli::terminal::{Failure, Terminal};
 #[derive(Args, Debug)]
 pub(crate) struct Put {
     /// Lock the key with the session given by -session. Creates the key if it does not exist.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["cas", "release"])]
     acquire: bool,
     /// The given value is encoded as base64: decode it before writing.
     #[arg(long)]
@@ -27,7 +27,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "uint")]
     modify_index: Option<u64>,
     /// Unlock the key, which the session given by -session holds.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "cas")]
     release: bool,
     /// The id of the session for -acquire and -release.
     #[arg(long, value_name = "string")]
@@ -46,6 +46,12 @@ impl Put {
         if session.is_none() && (self.acquire || self.release) {
             let message = "Error! Missing -session (required with -acquire and -release)";
             return Err(Failure::new(message));
+        }
+        if self.session.is_some() && !self.acquire && !self.release {
+            return Err(Failure::new("Cannot specify -session without -acquire or -release!"));
+        }
+        if self.modify_index.is_some() && !self.cas {
+            return Err(Failure::new(MISSING_CAS));
         }
         let flags = self.flags.to_string();
         let index = self.modify_index.map(|it| it.to_string());
@@ -131,4 +137,5 @@ enum Operation {
     Release,
 }
 
+pub(super) const MISSING_CAS: &str = "Cannot specify -modify-index without -cas!";
 pub(super) const MISSING_INDEX: &str = "Must specify -modify-index with -cas!";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::Value;
 use tokio::time::sleep;
 use tribune_base::duration;
@@ -24,6 +24,7 @@ use super::{Pair, path};
 use crate::cli::terminal::Terminal;
 
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("watched").args(["verify", "service"]).multiple(true)))]
 pub(super) struct Options {
     /// Wait for the instances with this -report, and roll back if one fails. May be repeated.
     #[arg(long, value_name = "name")]
@@ -33,16 +34,16 @@ pub(super) struct Options {
     service: Vec<String>,
     /// The fewest instances that each -verify and -service needs. The default is 1, but 0 for one that has none while
     /// others have some.
-    #[arg(long, value_name = "number")]
+    #[arg(long, requires = "watched", value_name = "number")]
     instances: Option<usize>,
     /// How long all must be well. The default is 1m with -service, and 0s otherwise. With -verify, 17s follow.
-    #[arg(long, value_name = "duration", value_parser = duration::parse)]
+    #[arg(long, requires = "watched", value_name = "duration", value_parser = duration::parse)]
     soak: Option<Duration>,
     /// How long an instance may be missing or unhealthy, as during its restart.
-    #[arg(long, value_name = "duration", default_value = "30s", value_parser = duration::parse)]
+    #[arg(long, requires = "watched", value_name = "duration", default_value = "30s", value_parser = duration::parse)]
     grace: Duration,
     /// Roll back if no further instance takes the change for this long, besides the soak.
-    #[arg(long, value_name = "duration", default_value = "5m", value_parser = duration::parse)]
+    #[arg(long, requires = "watched", value_name = "duration", default_value = "5m", value_parser = duration::parse)]
     timeout: Duration,
 }
 
@@ -72,9 +73,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 impl Options {
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.verify.iter().chain(&self.service).any(String::is_empty)
-            || (self.soak.is_some() || self.instances.is_some_and(|it| it != 1)) && self.is_off()
-        {
+        if self.verify.iter().chain(&self.service).any(String::is_empty) {
             return Err("Error! A verification needs a name after -verify or -service".to_owned());
         }
         Ok(())

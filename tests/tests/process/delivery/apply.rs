@@ -53,7 +53,7 @@ fn a_directory_is_written_in_one_transaction_or_not_at_all() {
     fs::remove_file(place.dir.join("c/link")).unwrap();
     assert_eq!(count(agent, "shop"), (0, 0));
 
-    apply("-expand").ends(0, "+1.10");
+    apply("-expand -show-values").ends(0, "+1.10");
     assert_eq!(
         (count(agent, "shop"), agent.get("/v1/kv/shop/a/db/version?raw").text()),
         ((2_001, 1), "1.10")
@@ -138,7 +138,7 @@ fn an_export_applies_without_a_difference() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn an_import_is_atomic_and_a_rollback_names_what_it_misses_or_adds() {
+fn an_import_is_atomic_and_a_rollback_names_what_it_would_miss_or_add() {
     let all = Datacenter::start_with(Mode::Secure, |it| {
         it.add_argument(r#"-hcl=kv_history = [{ prefix = "" }]"#);
     });
@@ -164,7 +164,7 @@ fn an_import_is_atomic_and_a_rollback_names_what_it_misses_or_adds() {
     let before = agent.get("/v1/kv/a/1").index() - 1;
     run(&format!("kv rollback -to={before} a/")).ends(1, "Add -recurse");
     run(&format!("kv diff -from={before} a")).ends(1, "Add -recurse");
-    run(&format!("kv rollback -recurse -to={before} a")).ends(0, "this also changes ab/");
+    run(&format!("kv rollback -recurse -to={before} a")).ends(1, "also matches ab/");
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn a_deployment_spares_a_flag_that_was_turned_off_and_updates_the_others() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_prune_stops_at_a_missing_submodule_and_warns_of_other_accidents() {
+fn a_prune_stops_at_a_missing_submodule_and_at_other_accidents() {
     let shop = Shop::start();
     let apply = |flags: &str| shop.run(&format!("kv apply -prefix=app -expand -prune {flags}"));
     shop.place.write("r/.git/HEAD", "");
@@ -91,11 +91,11 @@ fn a_prune_stops_at_a_missing_submodule_and_warns_of_other_accidents() {
     apply("-exclude=shared r/config").ends(0, "No changes");
     shop.place.write("r/config/shared/a", "1");
     shop.place.write("r/config/db.yml", "");
-    apply("-dry-run r/config").ends(2, "db.yml is empty, and -prune deletes keys of app/db/");
+    apply("-dry-run r/config").ends(1, "db.yml is empty, and -prune deletes keys of app/db/");
     apply("-max-deletes=1 r/config").ends(1, "deletes 2 of the 3 keys");
     apply("-max-deletes=0 -exclude=db.yml r/config").ends(0, "No changes");
     shop.place.write("other/README.md", "#");
-    apply("-dry-run other").ends(2, "Warning: -prune deletes 3 of the 3 keys");
+    apply("-dry-run other").ends(1, "Error! -prune deletes 3 of the 3 keys");
     assert_eq!(shop.keys("app/"), all);
 }
 
@@ -111,15 +111,14 @@ fn backups_and_the_folders_of_version_control_are_not_published() {
     {
         shop.place.write(&format!("r/config/{name}"), "A=1");
     }
-    let log = apply("-dry-run -expand").ends(2, "r/config/.env: git ignores this file");
-    assert!(log.contains("db.yml.orig: skipped as a backup"), "{log}");
+    let log = apply("-dry-run -expand -exclude=!.env").ends(2, "db.yml.orig: skipped as a backup");
     assert!(log.contains(r#""app/db//api" has a segment that is empty"#), "{log}");
     apply("-expand-lists -exclude=.env -exclude=*.md -exclude=!*.bak").ends(0, "written");
     assert_eq!(
         shop.keys("app/"),
         "app/db.yml.bak app/db//api app/db/hosts[0] app/db/hosts[1]/name "
     );
-    apply("-expand-lists -exclude=*.md").ends(0, "+++ app/A");
+    apply("-expand-lists -exclude=*.md -exclude=!.env").ends(0, "create app/A");
     apply("-expand-lists -exclude=*.md -exclude=.env -prune").ends(0, "No changes");
 }
 

@@ -12,8 +12,8 @@ use crate::cli::kv::{Pair, cleaned};
 
 #[derive(Args, Debug)]
 pub(super) struct Rules {
-    /// Write nothing if -prune would delete more keys than this.
-    #[arg(long, value_name = "number")]
+    /// Write nothing if -prune would delete more keys than this. The default is half of the folder.
+    #[arg(long, requires = "prune", value_name = "number")]
     max_deletes: Option<usize>,
     #[command(flatten)]
     flags: FlagRules,
@@ -85,7 +85,12 @@ impl Rules {
             }
         }
         let change = Change::deploying(key.clone(), old, value.clone());
-        if let Some(why) = self.protection(&change, is_locked) {
+        if is_locked {
+            return plan.errors.push(format!(
+                "{origin}: a session has locked {key}. Wait for its release, or add -exclude"
+            ));
+        }
+        if let Some(why) = self.flags.protection(&change) {
             return plan.spare(format!("{key} stays as it is: {why}"));
         }
         if let Some(residue) =
@@ -99,9 +104,9 @@ impl Rules {
                 "{origin}: the key {key:?} has a segment that is empty, . or .., so most clients cannot read it"
             ));
         }
-        if key.contains('\u{feff}') {
-            plan.warnings.push(format!(
-                "{origin}: the key {key:?} has a byte order mark, as after joining two files"
+        if key.contains('\u{feff}') && !self.skip_checks {
+            plan.errors.push(format!(
+                "{origin}: the key {key:?} has a byte order mark, as after joining two files. Remove it, or add -skip-checks"
             ));
         }
         plan.changes.push(change);
@@ -155,21 +160,22 @@ impl Rules {
                 plan.errors.push(format!("{summary}, and -max-deletes allows {max}"));
             }
             None if count < 2 * deleted.len() => {
-                plan.warnings.push(format!("{summary}. -max-deletes can refuse that"));
+                plan.errors
+                    .push(format!("{summary}. To allow that, add -max-deletes={}", deleted.len()));
             }
             Some(_) | None => {}
         }
         for (prefix, origin) in &source.empty {
             let first = deleted.partition_point(|it| *it < prefix);
             if deleted.get(first).is_some_and(|it| it.starts_with(prefix)) {
-                plan.warnings.push(format!(
-                    "{origin} is empty, and -prune deletes keys of {folder}{prefix}"
+                plan.errors.push(format!(
+                    "{origin} is empty, and -prune deletes keys of {folder}{prefix}. To allow that, remove it"
                 ));
             }
         }
     }
 
-    /// Why a change must not be made.
+    /// Why a key must not be deleted.
     fn protection(&self, change: &Change, is_locked: bool) -> Option<&'static str> {
         if is_locked { Some("a session has locked it") } else { self.flags.protection(change) }
     }

@@ -12,7 +12,8 @@ use crate::cli::kv::directory::{self, Exclusion, Exclusions};
 
 #[derive(Args, Debug)]
 pub(super) struct SourceOptions {
-    /// Skip the files that match this pattern, as in .gitignore, and do not prune their keys. May be repeated.
+    /// Skip the files that match this pattern, as in .gitignore, and do not prune their keys. With a leading !, apply
+    /// them although they look like local secrets or backups. May be repeated.
     #[arg(long, value_name = "pattern")]
     exclude: Vec<String>,
     /// Give each setting in a YAML, JSON, .properties or .env file its own key.
@@ -66,7 +67,7 @@ impl SourceOptions {
         for name in &directory.excluded {
             self.exclude_settings(root, folder, name, &mut source);
         }
-        let mut errors = Vec::new();
+        let mut errors = directory.errors;
         for (name, content) in directory.files {
             let origin = origin(&name);
             let wanted: Vec<_> = match self.settings(folder, &name, &content) {

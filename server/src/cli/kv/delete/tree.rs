@@ -1,6 +1,6 @@
 //! What a recursive delete removes, and how to get it back.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::Value;
 use tribune_base::text::shell_word;
@@ -10,14 +10,15 @@ use tribune_client::kv::path;
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::counted;
+use crate::cli::kv::reach;
 use crate::cli::target::Target;
 use crate::cli::terminal::Terminal;
-use crate::text::one_line;
 
 /// The keys with a prefix, just before their deletion.
 pub(super) struct Tree {
     prefix: String,
-    keys: Vec<String>,
+    is_partial: bool,
+    pub(super) keys: Vec<String>,
     /// The parts of the tree for which a history was found.
     histories: Vec<History>,
 }
@@ -30,7 +31,11 @@ struct History {
 }
 
 impl Tree {
-    pub(super) fn read(client: &Client, prefix: &str) -> Result<Self, RequestError> {
+    pub(super) fn read(
+        client: &Client,
+        prefix: &str,
+        is_partial: bool,
+    ) -> Result<Self, RequestError> {
         let reply = client.get(&path(prefix), &[("keys", "")])?;
         block_on(&client.runtime, client.api.refuse_hidden(&reply, Listed::Keys(prefix)))?;
         let keys: Vec<String> = if reply.status == 404 { Vec::new() } else { reply.json()? };
@@ -50,14 +55,14 @@ impl Tree {
                     histories.push(History { prefix: next.to_owned(), index });
                 }
                 Ok((400, _)) => {
-                    let names = children(&keys, next).into_keys();
+                    let names = children(&keys, next).into_iter();
                     unknown.extend(names.filter(|it| it.ends_with('/') && *it != next));
                 }
                 Ok(_) | Err(_) => break,
             }
             unknown.pop_front();
         }
-        Ok(Self { prefix: prefix.to_owned(), keys, histories })
+        Ok(Self { prefix: prefix.to_owned(), is_partial, keys, histories })
     }
 
     /// Lists the keys, and says what their deletion would mean.
@@ -107,10 +112,12 @@ impl Tree {
         let token = if target.token.is_some() { ", with your -token" } else { "" };
         let line = |History { prefix, index }: &History| {
             // Commands remove one leading slash, and take a leading dash for a flag.
-            let slash = if prefix.starts_with(['/', '-']) { "/" } else { "" };
+            let slash = if prefix.is_empty() || prefix.starts_with(['/', '-']) { "/" } else { "" };
+            let partial =
+                if self.is_partial && !reach::is_folder(prefix) { " -partial" } else { "" };
             let prefix = format!("{slash}{prefix}");
             format!(
-                "To undo this and all later changes there{token}: tribune kv rollback{flags} -recurse -to={index} {}",
+                "To undo this and all later changes there{token}: tribune kv rollback{flags} -recurse{partial} -to={index} {}",
                 shell_word(&prefix)
             )
         };
@@ -118,41 +125,11 @@ impl Tree {
     }
 
     fn summarise(&self, verb: &str, terminal: &mut Terminal<'_>) {
-        let prefix = &self.prefix;
         if self.keys.is_empty() {
             return terminal.note("No key has this prefix.");
         }
-        let scope = if prefix.is_empty() {
-            ": all of the datacenter, because the prefix is empty"
-        } else {
-            ""
-        };
+        let scope = if self.prefix.is_empty() { ": all of the datacenter" } else { "" };
         terminal.note(format!("{verb} {}{scope}.", counted(self.keys.len(), "key")));
-        if prefix.is_empty() || prefix.ends_with('/') {
-            return;
-        }
-        let mut neighbours = children(&self.keys, prefix);
-        let advice = match neighbours.contains_key(&*format!("{prefix}/")) {
-            true => format!("For one folder, write {prefix}/"),
-            false => "For one folder, write its whole name and a slash".to_owned(),
-        };
-        neighbours.retain(|name, _| !["", "/"].contains(&&name[prefix.len()..]));
-        let mut names = Vec::new();
-        for (name, count) in neighbours.iter().take(NEIGHBOURS_MAX) {
-            let is_folder = name.ends_with('/');
-            names.push(if is_folder {
-                format!("{name} ({})", counted(*count, "key"))
-            } else {
-                (*name).to_owned()
-            });
-        }
-        if NEIGHBOURS_MAX < neighbours.len() {
-            names.push(format!("and {} more", neighbours.len() - NEIGHBOURS_MAX));
-        }
-        if !names.is_empty() {
-            let names = names.join(", ");
-            terminal.note(one_line(&format!("Warning: the prefix also matches {names}. {advice}")));
-        }
     }
 
     fn restorable(&self) -> usize {
@@ -170,18 +147,16 @@ impl Tree {
     }
 }
 
-/// The keys with this prefix, each cut after the next slash, with the number of keys that each name stands for.
-fn children<'a>(keys: &'a [String], prefix: &str) -> BTreeMap<&'a str, usize> {
-    let mut names = BTreeMap::new();
+/// The keys with this prefix, each cut after the next slash.
+fn children<'a>(keys: &'a [String], prefix: &str) -> BTreeSet<&'a str> {
+    let mut names = BTreeSet::new();
     for key in keys {
         let Some(rest) = key.strip_prefix(prefix) else { continue };
         let len = rest.find('/').map_or(key.len(), |at| prefix.len() + at + 1);
-        *names.entry(&key[..len]).or_default() += 1;
+        names.insert(&key[..len]);
     }
     names
 }
 
 /// Each request delays the deletion.
 const HISTORY_REQUESTS_MAX: usize = 20;
-
-const NEIGHBOURS_MAX: usize = 10;

@@ -1,6 +1,9 @@
 //! What the commands print for people and for programs: the report of a recursive delete, JSON, colours, completion, and
 //! the start of an agent.
 
+mod defaults;
+mod options;
+
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
@@ -48,16 +51,17 @@ fn a_recursive_delete_says_what_it_has_removed_and_how_to_undo_that() {
         texts(&beside(agent, "bash").args(["-c", line]).output().unwrap());
     };
     let before = stored();
-    let warning =
-        "Warning: the prefix also matches host10/ (1 key), host11. For one folder, write host1/\n";
-    let preview = format!("Would delete 4 keys.\n{warning}The history can restore 4 keys.\n");
-    assert_eq!(delete(&["-dry-run", "host1"]), ["host1/a\nhost1/b\nhost10/a\nhost11\n", &preview]);
+    let preview = "Would delete 4 keys.\nThe history can restore 4 keys.\n";
+    assert_eq!(
+        delete(&["-dry-run", "-partial", "host1"]),
+        ["host1/a\nhost1/b\nhost10/a\nhost11\n", preview]
+    );
     assert_eq!(agent.run(&["kv", "delete", "-dry-run", "host11"]), "host11\n");
     assert_eq!(stored(), before);
 
-    let [out, report] = delete(&["host1"]);
+    let [out, report] = delete(&["-partial", "host1"]);
     assert_eq!(out, "Success! Deleted keys with prefix: host1\n");
-    assert!(report.starts_with(&format!("Deleted 4 keys.\n{warning}To undo this ")), "{report}");
+    assert!(report.starts_with("Deleted 4 keys.\nTo undo this "), "{report}");
     assert_eq!(delete(&["host1"]), [&out, "No key has this prefix.\n"]);
     undo(&report);
     assert_eq!(stored(), before);

@@ -230,6 +230,9 @@ impl<A: Answers> Arrival<'_, A> {
                 if let Err(exceeded) = view.snapshot.admit(&write.entry, &view.context.limits) {
                     return Step::Done(Error::from(exceeded).into());
                 }
+                if let Err(error) = write.check_reach(request, &view.snapshot) {
+                    return Step::Done(error.into());
+                }
                 write.set_author(request, &view.context, &view.snapshot);
                 Step::Submit(Call::Write(write))
             }

@@ -111,7 +111,7 @@ fn a_slot_stays_taken_for_the_lock_delay_unless_it_was_released() {
     };
     let _a = start("a", "60s");
     desk.place.expect("log", "a\n");
-    let b = start("b", "2s");
+    let b = start("b", "6s");
     desk.place.expect("log", "a\nb\n");
     let c = start("c", "60s");
     desk.destroy_session("a");
@@ -268,14 +268,17 @@ fn a_rollback_refuses_a_prefix_with_two_meanings() {
     desk.put("db/a web.bak", "2");
     desk.agent.call("DELETE", "/v1/kv/apple/x", b"");
     let changed = desk.stored();
+    let request = |rest| desk.agent.put(&format!("/v1/history/rollback/{rest}recurse&to={to}"), "");
     desk.run_with(&format!("kv rollback -recurse -to={to}"), &[""]).ends(1, "write /");
     for (prefix, neighbour) in [("app", "apple/"), ("web", "web.bak")] {
         desk.run(&format!("kv rollback -recurse -to={to} {prefix}")).ends(1, neighbour);
+        let refusal = request(format!("{prefix}?"));
+        assert!(refusal.status == 400 && refusal.text().contains(neighbour), "{}", refusal.text());
     }
     assert_eq!(desk.stored(), changed);
     desk.run(&format!("kv rollback -recurse -to={to} db")).ends(0, "Success!");
     desk.run(&format!("kv rollback -recurse -partial -to={to} app")).ends(0, "Success!");
-    desk.run(&format!("kv rollback -recurse -partial -to={to} web")).ends(0, "Success!");
+    assert_eq!(request("web?partial&".to_owned()).status, 200);
     assert_eq!(desk.stored(), "app/a:1 apple/x:1 db/a:1 web.bak:1 web/a:1");
 }
 

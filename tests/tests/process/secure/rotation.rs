@@ -90,3 +90,23 @@ fn a_rotation_leaves_the_old_token_to_a_program_that_has_created_the_new_one() {
     founder.token = next.token;
     founder.wait_for(&founder.server);
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_first_join_token_is_in_no_log() {
+    let founder = Founder::start();
+    let log = founder.server.log();
+    assert!(!log.contains(&secret(&founder.server, "join.token")), "{log}");
+    assert!(log.contains("/data/join.token"), "{log}");
+
+    // A person at a terminal has asked for it.
+    let mut agent = prepare("n1", &["-server", "-secure"]);
+    let words: Vec<_> = agent.arguments.iter().map(|it| format!("'{it}'")).collect();
+    let line = format!("exec '{}' {}", agent.binary.display(), words.join(" "));
+    agent.arguments = ["-qec", &line, "/dev/null"].map(str::to_owned).into();
+    agent.binary = "script".into();
+    agent.spawn();
+    agent.expect_log("-join-token=tj1.");
+    agent.signal("TERM");
+    agent.wait();
+}

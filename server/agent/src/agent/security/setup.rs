@@ -1,6 +1,6 @@
 //! The first start of an agent with the cluster's own authority: it founds a cluster, or joins one.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 
 use tokio::time::{Instant, sleep};
@@ -16,10 +16,11 @@ use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::certificate::Node;
 use tribune_io::tls::enroll::{EnrollError, JoinToken};
-use tribune_io::tls::issue::{derive_secret, management_token};
+use tribune_io::tls::issue::management_token;
 use tribune_io::{clock, entropy};
 use tribune_state::trust::{Command, Invitation};
 
+use super::keys::gossip_keys;
 use super::renewal::Courier;
 use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
 use super::{Credentials, DAY, own_node};
@@ -104,11 +105,10 @@ fn found(config: &Config, store: &Store) -> Result<(), Failed> {
         store.write(JOIN_TOKEN, "")?;
     }
     let keys = store.keys()?;
-    for (name, purpose) in
-        [(file::LAN, format!("LAN {}", config.datacenter)), (file::WAN, "WAN".to_owned())]
+    for (name, derived) in
+        [file::LAN, file::WAN].into_iter().zip(gossip_keys(&keys.0[0], &config.datacenter))
     {
-        let derived =
-            Key::new(&derive_secret(&keys.0[0], &purpose)).expect("a key may have 32 bytes");
+        let derived = Key::new(&derived).expect("a key may have 32 bytes");
         let key = config.encrypt.key.as_ref().unwrap_or(&derived);
         file::begin(Some(&store.path(name)), Some(key)).map_err(|it| Failed::new("encrypt", it))?;
     }
@@ -217,9 +217,15 @@ impl Credentials {
         {
             flags.extend((value != default).then(|| format!(" -{flag}={value}")));
         }
+        // Any other output ends up in a file or in the journal.
+        let (token, place) = if std::io::stdout().is_terminal() {
+            (token.as_str(), String::new())
+        } else {
+            ("TOKEN", format!("\n    TOKEN is in {}\n", self.store.path(JOIN_TOKEN).display()))
+        };
         let mut text = format!(
             "\n==> The cluster is secured. For 24 hours, this command joins another machine:\n\n    \
-             tribune agent -join-token={token} {flags} -data-dir={}\n",
+             tribune agent -join-token={token} {flags} -data-dir={}\n{place}",
             self.store.path("").components().as_path().display()
         );
         if let Ok(file) = self.store.path(MANAGEMENT_TOKEN).canonicalize() {

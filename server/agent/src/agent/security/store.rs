@@ -111,5 +111,5 @@ pub(super) const IDENTITY: &str = "tls/identity.json";
 /// The certificates of the cluster's authority, for HTTPS clients. The agent does not read this file.
 pub(super) const AUTHORITIES: &str = "tls/ca.pem";
 
-/// The join token that the first server has printed.
+/// The join token that the first server has created.
 pub(super) const JOIN_TOKEN: &str = "join.token";

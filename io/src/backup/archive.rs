@@ -53,6 +53,9 @@ pub struct Meta {
     pub datacenter: String,
     /// When the backup was taken (RFC 3339).
     pub time: String,
+    /// When its cluster was founded (RFC 3339). Backups of earlier releases do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub founded: Option<String>,
 }
 
 /// Why an archive cannot be used. The operator needs another backup.
@@ -124,6 +127,7 @@ impl Backup {
             producer: PRODUCER.to_owned(),
             datacenter: self.datacenter.clone(),
             time: self.time.to_string(),
+            founded: self.state.founded().map(|it| format!("{it:#}")),
         }
     }
 

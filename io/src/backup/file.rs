@@ -123,7 +123,9 @@ impl Schedule {
             if path.extension().is_some_and(|it| it == KEPT) {
                 continue;
             }
-            if next.index < meta.index || next.term < meta.term {
+            let is_rebuilt =
+                meta.founded.is_some() && next.founded.is_some() && meta.founded != next.founded;
+            if is_rebuilt || next.index < meta.index || next.term < meta.term {
                 let kept = path.with_added_extension(KEPT);
                 fs::rename(path, &kept)?;
                 warn(format!(

@@ -41,7 +41,10 @@ fuzz_target!(|input: (u8, Vec<Edit<'_>>)| {
         // A leader does not propose this chunk.
         return;
     }
-    if !apply(&mut store, restore::Command::Commit { id, parts: Part::ALL.into() }.into()) {
+    if !apply(
+        &mut store,
+        restore::Command::Commit { id, parts: Part::ALL.into(), guard: None }.into(),
+    ) {
         assert!(before.all().kv_list(b"").1.eq(store.view().all().kv_list(b"").1));
     }
     assert!(before.index() < store.view().index());

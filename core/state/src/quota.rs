@@ -214,7 +214,9 @@ fn growth_of<'a>(
 /// The backup that an entry restores, and which parts of it.
 fn restored<'a>(state: &'a Snapshot, entry: &Entry) -> Option<(&'a Snapshot, Vec<restore::Part>)> {
     entry.commands.iter().find_map(|command| {
-        let Command::Restore(restore::Command::Commit { id, parts }) = command else { return None };
+        let Command::Restore(restore::Command::Commit { id, parts, .. }) = command else {
+            return None;
+        };
         Some((state.restore.uploaded(*id)?, parts.clone()))
     })
 }

@@ -3,7 +3,7 @@
 //! A backup is a [snapshot](crate::snapshot). Its chunks arrive as log entries and fill a second state.
 //! [`Command::Commit`] then writes the rows that differ, as a client would, at one index. So the history
 //! of keys records them, and an interrupted upload changes nothing.
-//! `rows.rs` decides which rows are written, and `supplement.rs` what the leader adds.
+//! `rows.rs` decides which rows are written, `guard.rs` what the leader refuses, and `supplement.rs` what it adds.
 //!
 //! # Indexes
 //!
@@ -16,6 +16,7 @@
 //! [`Snapshot::restored_at`] counts as outdated.
 
 mod age;
+mod guard;
 mod preview;
 mod rows;
 mod size;
@@ -33,6 +34,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
 pub use self::age::with_right_age;
+pub use self::guard::{Attempt, DELETED_TOKENS, DeletedTokens, Guard, Request};
 pub use self::preview::{Difference, preview, written_after};
 pub(crate) use self::size::{size_of_rows, sizes_of_versions};
 use crate::format::Format;
@@ -63,6 +65,9 @@ pub enum Command {
         id: Uuid,
         #[n(1)]
         parts: Vec<Part>,
+        /// Only on the way to the leader, so it needs no format. A leader of an earlier release drops it.
+        #[n(2)]
+        guard: Option<Box<Guard>>,
     },
     /// Discards an upload.
     #[n(3)]
@@ -198,7 +203,7 @@ impl table::Table for Table {
                 table.upload = Some(upload.into());
             }
             Command::Commit { id, .. } if table.committed == Some(*id) => {}
-            Command::Commit { id, parts } => {
+            Command::Commit { id, parts, .. } => {
                 let backup = table.upload(*id)?.loader.clone().finish().map_err(invalid)?;
                 let previous = Index(tx.effects.at.0 - 1);
                 skip_indexes(tx, &backup)?;

@@ -486,7 +486,7 @@ fn restores(line: &mut impl FnMut(&str, &[u8])) {
     let bytes = store.view().to_chunks().remove(0);
     let commands = [
         ("upload", Chunk { id: Uuid(1), number: 0, bytes: bytes.clone() }),
-        ("commit upload", Commit { id: Uuid(1), parts: restore::Part::ALL.into() }),
+        ("commit upload", Commit { id: Uuid(1), parts: restore::Part::ALL.into(), guard: None }),
         ("abort upload", Abort(Uuid(1))),
         ("second upload", Chunk { id: Uuid(2), number: 0, bytes }),
     ];
@@ -585,7 +585,8 @@ fn a_backup_has_format_1_and_its_restore_keeps_the_format_and_the_receipts() {
     assert_eq!(backup, first.view().to_chunks());
 
     let upload = restore::Command::Chunk { id: Uuid(1), number: 0, bytes: backup.remove(0) };
-    let commit = restore::Command::Commit { id: Uuid(1), parts: restore::Part::ALL.into() };
+    let commit =
+        restore::Command::Commit { id: Uuid(1), parts: restore::Part::ALL.into(), guard: None };
     for command in [upload, commit] {
         assert_eq!(
             second.apply(second.index().next(), &command.into()).outcomes,

@@ -292,7 +292,9 @@ fn a_client_that_follows_changes_learns_of_a_restore_right_before_a_change() {
     server.follow("b");
     let (id, bytes) = (Uuid(7), server.agent.view().snapshot.to_chunks().remove(0));
     server.ask(write_call(restore::Command::Chunk { id, number: 0, bytes }.into()));
-    server.ask(write_call(restore::Command::Commit { id, parts: vec![Part::Kv] }.into()));
+    server.ask(write_call(
+        restore::Command::Commit { id, parts: vec![Part::Kv], guard: None }.into(),
+    ));
     server.put("b", "1");
     let last = server.writes.pop_back().unwrap();
     server.input(Input::Persisted(last));
@@ -317,13 +319,13 @@ fn only_the_end_of_a_large_upload_restarts_a_snapshot_in_progress() {
         |id, bytes: &Bytes| restore::Command::Chunk { id, number: 0, bytes: bytes.clone() };
     let steps = [
         (upload(Uuid(1), &small), false),
-        (restore::Command::Commit { id: Uuid(1), parts: vec![Part::Query] }, false),
+        (restore::Command::Commit { id: Uuid(1), parts: vec![Part::Query], guard: None }, false),
         (upload(id, &large), false),
         (restore::Command::Abort(id), true),
         (upload(id, &large), false),
         (upload(Uuid(2), &small), true),
         (upload(id, &large), false),
-        (restore::Command::Commit { id, parts: vec![Part::Kv] }, true),
+        (restore::Command::Commit { id, parts: vec![Part::Kv], guard: None }, true),
     ];
     for (n, (command, restarts)) in steps.into_iter().enumerate() {
         server.snapshots.clear();

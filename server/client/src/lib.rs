@@ -111,6 +111,8 @@ pub struct Reply {
     pub keeps_failed: bool,
     /// Whether the agent says that a deregistration or a switch of maintenance had no effect.
     pub is_unchanged: bool,
+    /// How many tokens of a backup a restore has left out, because the cluster had deleted them.
+    pub tokens_left_out: Option<u64>,
     pub body: Bytes,
 }
 
@@ -313,6 +315,7 @@ impl Reply {
         let status = response.status().as_u16();
         let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
         let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
+        let tokens_left_out = number("X-Tokens-Left-Out");
         let has = |name, value| response.headers().get(name).is_some_and(|it| it == value);
         let is_filtered = has("X-Consul-Results-Filtered-By-ACLs", "true");
         let denies_by_default = has("X-Consul-Default-ACL-Policy", "deny");
@@ -329,6 +332,7 @@ impl Reply {
             denies_by_default,
             keeps_failed,
             is_unchanged,
+            tokens_left_out,
             body: body.to_bytes(),
         })
     }

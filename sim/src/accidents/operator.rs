@@ -182,7 +182,7 @@ impl Datacenter {
             number,
             bytes,
         });
-        for step in chunks.chain([Command::Commit { id, parts: parts.to_vec() }]) {
+        for step in chunks.chain([Command::Commit { id, parts: parts.to_vec(), guard: None }]) {
             let (caller, answer) = (Caller::UNRESTRICTED, WriteAnswer::Bool);
             let write = Write { entry: step.into(), caller, answer, pretty: false };
             self.network.operate(n, Call::Write(write));

@@ -42,7 +42,9 @@ fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
         changes.starts_with("create key a\ncreate key b\ndelete key surplus\nDry run"),
         "{changes}"
     );
-    client.run(&["snapshot", "restore", "-datacenter=dc1", file]);
+    let refusal = client.put("/v1/snapshot?dc=dc1", &bytes);
+    assert!(refusal.text().contains("datacenter dc2, and would replace the keys of dc1"));
+    client.run(&["snapshot", "restore", "-datacenter=dc1", "-force", file]);
     assert_eq!(server.get("/v1/kv/b?raw").body, value);
     assert!(server.get("/v1/health/node/m1").text().contains("critical"));
 }
@@ -93,18 +95,103 @@ fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
-fn a_restore_warns_if_it_deletes_all_keys() {
-    let agent = Agent::dev();
-    let [empty, full] = ["empty", "full"].map(|it| agent.dir().join(it).display().to_string());
-    agent.run(&["snapshot", "save", &full]);
-    agent.call("DELETE", "/v1/kv/?recurse", b"");
-    agent.run(&["snapshot", "save", &empty]);
-    let warns = |file: &String| {
-        let output = agent.cli(&["snapshot", "restore", file]);
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("the backup has no keys")
+fn an_empty_backup_or_one_of_another_datacenter_replaces_data_only_with_force() {
+    let [own, staging] = ["dc1", "staging"].map(|it| Agent::start(&["-dev", "-datacenter", it]));
+    for agent in [&own, &staging] {
+        agent.call("DELETE", "/v1/kv/?recurse", b"");
+        lock(agent, "leader?flags=0");
+        agent.put("/v1/kv/delivery/shop/.rollout/failures", "");
+    }
+    let empty = save(&own, "empty");
+    staging.put("/v1/kv/colour", "green");
+    let foreign = save(&staging, "foreign");
+    // Locks and reports are not the data of a cluster.
+    for file in [&empty, &foreign] {
+        own.run(&["snapshot", "restore", file]);
+    }
+    own.put("/v1/kv/colour", "blue");
+    let full = save(&own, "full");
+
+    for (file, reason) in [(&empty, "has no keys"), (&foreign, "of the datacenter staging")] {
+        let (is_done, refusal) = restore(&own, &[file]);
+        assert!(!is_done && refusal.contains(reason) && refusal.contains("-force"), "{refusal}");
+        assert!(restore(&own, &["-dry-run", file]).1.contains(reason));
+        assert_eq!(own.put("/v1/snapshot?force=false", fs::read(file).unwrap()).status, 400);
+        own.run(&["snapshot", "restore", "-only=autopilot", file]);
+        assert_eq!(own.get("/v1/kv/colour?raw").text(), "blue");
+        own.run(&["snapshot", "restore", "-force", file]);
+        assert_ne!(own.get("/v1/kv/colour?raw").text(), "blue");
+        own.run(&["snapshot", "restore", &full]);
+    }
+    let query = br#"{"Name": "web", "Service": {"Service": "web"}}"#;
+    assert_eq!(own.call("POST", "/v1/query", query).status, 200);
+    assert!(restore(&own, &["-only=query", &foreign]).1.contains("the prepared queries of dc1"));
+}
+
+/// Saves a backup, and returns its path.
+fn save(agent: &Agent, name: &str) -> String {
+    let file = agent.dir().join(name).display().to_string();
+    agent.run(&["snapshot", "save", &file]);
+    file
+}
+
+/// Whether a restore succeeds, and all that the command prints.
+fn restore(agent: &Agent, arguments: &[&str]) -> (bool, String) {
+    let output = agent.cli(&[&["snapshot", "restore"], arguments].concat());
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_restore_leaves_out_the_tokens_that_this_cluster_has_deleted() {
+    let start = || {
+        let settings = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+        let mut agent = Agent::prepare(&["-dev", settings]);
+        agent.token = Some("root".to_owned());
+        agent.spawn();
+        agent.wait_until_ready();
+        agent
     };
-    assert_eq!([&full, &full, &empty, &empty].map(warns), [false, false, true, false]);
+    let own = |agent: &Agent, token: &str| agent.get(&format!("/v1/acl/token/self?token={token}"));
+    let works = |agent: &Agent, token: &str| own(agent, token).status == 200;
+    let delete = |agent: &Agent, token: &str| {
+        let path =
+            format!("/v1/acl/token/{}", own(agent, token).json()["AccessorID"].as_str().unwrap());
+        assert_eq!(agent.call("DELETE", &path, b"").status, 200);
+    };
+    let mut old = start();
+    let leaked = old.new_token("leaked", "");
+    let monday = save(&old, "monday");
+    let later = old.new_token("later", "");
+    let tuesday = save(&old, "tuesday");
+
+    // A new cluster takes all tokens, also if it is given the wrong day first.
+    let new = start();
+    for file in [&monday, &tuesday] {
+        assert_eq!(restore(&new, &[file]), (true, "Restored snapshot\n".to_owned()));
+    }
+    assert!(works(&new, &leaked) && works(&new, &later));
+
+    for agent in [&old, &new] {
+        delete(agent, &leaked);
+        let preview = restore(agent, &["-dry-run", &tuesday]).1;
+        assert!(preview.contains("deleted them: 1.") && !preview.contains("leaked"), "{preview}");
+        for _ in 0..2 {
+            let (is_done, text) = restore(agent, &[&tuesday]);
+            assert!(is_done && text.contains("deleted them: 1."), "{text}");
+            assert!(!works(agent, &leaked) && works(agent, &later));
+        }
+        agent.run(&["snapshot", "restore", "-deleted-tokens", &tuesday]);
+        assert!(works(agent, &leaked));
+    }
+
+    // The only management token is newer than the backup.
+    let successor = old.put("/v1/acl/token", r#"{"Policies": [{"Name": "global-management"}]}"#);
+    old.token = successor.json()["SecretID"].as_str().map(str::to_owned);
+    delete(&old, "root");
+    old.run(&["snapshot", "restore", &tuesday]);
+    assert!(!works(&old, "root"));
+    assert_eq!(old.put("/v1/kv/a", "").status, 200);
 }
 
 #[test]
@@ -181,4 +268,19 @@ fn fencing_tokens_do_not_go_back_after_a_clock_was_ahead() {
         let first = lock(&new, "0?");
         assert!(last < first && first < 1 << 40, "{first} after {last}");
     }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_last_backup_of_a_lost_cluster_stays_although_the_next_one_is_ahead() {
+    let (lost, new) = (Agent::start(&["-dev"]), Agent::start(&["-dev"]));
+    let directory = lost.dir().join("backups");
+    let path = format!("-local-path={}", directory.display());
+    (0..50).for_each(|it| _ = new.put("/v1/kv/a", it.to_string()));
+    for agent in [&lost, &new, &new, &new] {
+        agent.run(&["snapshot", "agent", "-interval=0", "-retain=1", &path]);
+    }
+    let mut files = Vec::from_iter(fs::read_dir(directory).unwrap().map(|it| it.unwrap().path()));
+    files.sort();
+    assert_eq!(Vec::from_iter(files.iter().map(|it| it.extension().unwrap())), ["kept", "snap"]);
 }

@@ -17,7 +17,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_base::duration;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
-use tribune_state::restore::{Command, Part};
+use tribune_state::restore::{Command, DeletedTokens, Guard, Part};
 
 pub use self::upload::{Upload, UploadAction};
 use crate::ask::Ask;
@@ -126,7 +126,7 @@ fn restore(ask: &Ask<'_>) -> Result<Plan, Error> {
     let parts = Part::list(ask.param("only")).map_err(|it| Error::bad(it.to_string()))?;
     let id = id(ask, "upload")?;
     let command = match ask.param("step") {
-        Some("commit") => Command::Commit { id, parts },
+        Some("commit") => Command::Commit { id, parts, guard: guard(ask)? },
         Some("abort") => Command::Abort(id),
         _ => {
             let number = ask.number("step")?.ok_or_else(|| Error::bad("Missing step"))?;
@@ -135,6 +135,28 @@ fn restore(ask: &Ask<'_>) -> Result<Plan, Error> {
     };
     Ok(ask.commit_in("", command, WriteAnswer::Empty))
 }
+
+/// `None`: the client permits all that the leader would check.
+fn guard(ask: &Ask<'_>) -> Result<Option<Box<Guard>>, Error> {
+    let is_set = |name: &str| match ask.param(name) {
+        Some("" | "true" | "1") => Ok(true),
+        None | Some("false" | "0") => Ok(false),
+        Some(_) => Err(Error::bad(format!("The parameter {name} must be true or false"))),
+    };
+    let is_forced = is_set("force")?;
+    let deleted_tokens = match is_set("deleted-tokens")? {
+        true if is_forced => return Ok(None),
+        true => DeletedTokens::Restore,
+        false if ask.has(COUNT) => DeletedTokens::Count,
+        false => DeletedTokens::LeaveOut,
+    };
+    let origin = ask.param(ORIGIN).unwrap_or_default().to_owned();
+    Ok(Some(Guard { origin, is_forced, deleted_tokens }.into()))
+}
+
+/// The parameters of a commit with the datacenter of the backup, and for [`DeletedTokens::Count`].
+const ORIGIN: &str = "origin";
+const COUNT: &str = "count-deleted";
 
 fn id(ask: &Ask<'_>, name: &str) -> Result<Uuid, Error> {
     let id = ask.param(name).and_then(|it| it.parse().ok());

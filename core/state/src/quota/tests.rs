@@ -44,7 +44,8 @@ impl Leader {
         for (number, bytes) in (0..).zip(backup.store.view().to_backup().to_chunks()) {
             assert!(self.write(MAX, restore::Command::Chunk { id, number, bytes }));
         }
-        let is_admitted = self.write(MAX, restore::Command::Commit { id, parts: parts.into() });
+        let is_admitted =
+            self.write(MAX, restore::Command::Commit { id, parts: parts.into(), guard: None });
         assert_eq!(self.store.view().restored_at() == self.store.view().index(), is_admitted);
         is_admitted
     }
@@ -232,7 +233,7 @@ fn a_restore_that_fails_or_adds_nothing_costs_no_versions() {
     for (number, bytes) in (0..).zip(chunks) {
         leader.write(MAX, restore::Command::Chunk { id, number, bytes });
     }
-    leader.write(MAX, restore::Command::Commit { id, parts: Part::ALL.into() });
+    leader.write(MAX, restore::Command::Commit { id, parts: Part::ALL.into(), guard: None });
     assert_eq!(leader.versions("0").len(), 9);
 }
 

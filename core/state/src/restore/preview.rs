@@ -3,7 +3,7 @@
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
-use super::{Part, rows, supplement};
+use super::{Attempt, Part, rows, supplement};
 use crate::catalog::fold;
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
@@ -23,9 +23,31 @@ pub struct Difference {
 
 /// Restores a backup on a copy of the state, and lists the rows that have changed.
 pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Difference> {
+    preview_with(current, backup, parts, None)
+}
+
+impl Attempt<'_> {
+    /// Like [`preview`], for a restore that leaves out the deleted tokens.
+    pub fn preview(&self) -> Vec<Difference> {
+        let deleted = self.deleted_tokens();
+        let removal = (!deleted.is_empty()).then(|| self.removal(&deleted));
+        preview_with(self.state, self.backup, self.parts, removal)
+    }
+}
+
+fn preview_with(
+    current: &Snapshot,
+    backup: &Snapshot,
+    parts: &[Part],
+    removal: Option<acl::Command>,
+) -> Vec<Difference> {
     let mut restored = Snapshot { index: current.index.next(), ..current.clone() };
     let effects = Effects::new(restored.index);
-    rows::write(&mut Tx { state: &mut restored, stamp: WallTime(0), effects }, backup, parts);
+    let mut tx = Tx { state: &mut restored, stamp: WallTime(0), effects };
+    rows::write(&mut tx, backup, parts);
+    if let Some(removal) = removal {
+        _ = Snapshot::apply(&mut tx, &removal.into());
+    }
     let (old, new, mut list) = (current.all(), restored.all(), Vec::new());
 
     let [old_keys, new_keys] = [old, new].map(|it| it.kv_list(b"").1.map(|it| it.1));

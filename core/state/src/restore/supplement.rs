@@ -20,7 +20,8 @@ impl Entry {
         own_token: Option<Digest>,
         now: WallTime,
     ) {
-        let [table::Command::Restore(Command::Commit { id, parts })] = &self.commands[..] else {
+        let [table::Command::Restore(Command::Commit { id, parts, .. })] = &self.commands[..]
+        else {
             return;
         };
         let (Some(backup), true) = (state.restore.uploaded(*id), parts.contains(&Part::Acl)) else {

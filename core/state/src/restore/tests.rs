@@ -24,7 +24,7 @@ fn upload(backup: &Snapshot) -> Vec<Command> {
 }
 
 fn commit() -> Command {
-    Command::Commit { id: ID, parts: Part::ALL.into() }
+    Command::Commit { id: ID, parts: Part::ALL.into(), guard: None }
 }
 
 fn restore(store: &mut Store, backup: &Store) {
@@ -249,7 +249,7 @@ fn a_restore_evicts_what_the_backup_has_evicted_and_spares_a_successor_with_the_
     let run = |chunks: &[Command], parts: &[Part]| {
         let current = [confirm(3, "b"), node("b", SERF_HEALTH, Status::Passing)];
         let mut store = store(current.into_iter().chain(chunks.iter().cloned().map(Entry::from)));
-        let mut entry = Entry::from(Command::Commit { id: ID, parts: parts.into() });
+        let mut entry = Entry::from(Command::Commit { id: ID, parts: parts.into(), guard: None });
         entry.supplement_restore(store.view(), None, WallTime(0));
         store.next(entry);
         assert!(store.view().all().node("b").1.is_some());
@@ -288,4 +288,19 @@ fn the_jump_follows_from_the_time_of_the_archive_also_after_a_wrong_clock() {
     }
     let damaged = Bytes::from_static(b"\x82\x0d\xff");
     assert_eq!(with_right_age(damaged.clone(), WallTime(1), WallTime(2)), damaged);
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_reads_a_commit_without_its_guard() {
+    #[derive(Debug, Decode, Encode, PartialEq)]
+    #[cbor(flat)]
+    enum Earlier {
+        #[n(2)]
+        Commit(#[n(0)] Uuid, #[n(1)] Vec<Part>),
+    }
+    let guard =
+        Guard { origin: "dc2".into(), is_forced: false, deleted_tokens: DeletedTokens::Count };
+    let guarded = Command::Commit { id: ID, parts: Part::ALL.into(), guard: Some(guard.into()) };
+    let earlier: Earlier = cbor::decode(&cbor::encode(&guarded)).unwrap();
+    assert_eq!(cbor::encode(&earlier), cbor::encode(&commit()));
 }

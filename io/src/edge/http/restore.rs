@@ -45,7 +45,14 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
             UploadAction::Read => {
                 archive = archive.or_else(|| body.take().map(|it| read_archive(it, now)));
                 let Some((chunks, _)) = &mut archive else { unreachable!("the body is read once") };
-                upload.on_read(chunks.recv().await.unwrap_or(Err(Error::ShuttingDown)))
+                match chunks.recv().await.unwrap_or(Err(Error::ShuttingDown)) {
+                    Ok(Piece::Chunk(chunk)) => upload.on_read(Ok(Some(chunk))),
+                    Ok(Piece::End { datacenter }) => {
+                        upload.set_origin(datacenter);
+                        upload.on_read(Ok(None))
+                    }
+                    Err(error) => upload.on_read(Err(error)),
+                }
             }
             UploadAction::Done(response) => break response,
         };
@@ -64,24 +71,29 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
     response
 }
 
-/// What [`Upload::on_read`] takes.
-type Chunk = Result<Option<Bytes>, Error>;
+/// What the thread has read.
+enum Piece {
+    Chunk(Bytes),
+    /// The archive is verified.
+    End {
+        datacenter: String,
+    },
+}
+
+type Pieces = mpsc::Receiver<Result<Piece, Error>>;
 
 /// Reads the archive in a thread, until the receiver is dropped. The thread returns the rest of the body.
-fn read_archive(
-    body: Incoming,
-    now: WallTime,
-) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Incoming)>) {
+fn read_archive(body: Incoming, now: WallTime) -> (Pieces, JoinHandle<(Option<Meta>, Incoming)>) {
     let (sender, chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
     let reading = tokio::task::spawn_blocking(move || {
         let send = |meta: &Meta, chunk| {
             let chunk = with_right_age(chunk, parse_time(&meta.time).unwrap_or(now), now);
-            Ok(sender.blocking_send(Ok(Some(chunk))).map_err(io::Error::other)?)
+            Ok(sender.blocking_send(Ok(Piece::Chunk(chunk))).map_err(io::Error::other)?)
         };
         let meta = archive::read(&mut body, send);
-        _ = sender
-            .blocking_send(meta.as_ref().map(|_| None).map_err(|it| Error::bad(it.to_string())));
+        let end = meta.as_ref().map(|it| Piece::End { datacenter: it.datacenter.clone() });
+        _ = sender.blocking_send(end.map_err(|it| Error::bad(it.to_string())));
         (meta.ok(), body.body)
     });
     (chunks, reading)

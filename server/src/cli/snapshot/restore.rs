@@ -1,7 +1,8 @@
 //! `tribune snapshot restore`
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -9,13 +10,15 @@ use bytes::Bytes;
 use clap::Args;
 use hyper::Method;
 use hyper::body::{Body, Frame};
+use serde_json::Value;
+use tribune_api::delivery::is_reserved;
+use tribune_api::history::parse_time;
 use tribune_api::snapshot::PATH;
 use tribune_client::blocking::block_on;
-use tribune_state::Store;
-use tribune_state::restore::{Difference, Part, preview};
+use tribune_state::restore::{Attempt, Difference, Part, Request, preview};
 
 use super::{connect, download, load, open};
-use crate::cli::client::Reply;
+use crate::cli::client::{Client, Reply};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -28,6 +31,12 @@ pub(crate) struct Restore {
     /// List what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Replace the data of the cluster even if the backup has no keys, or is of another datacenter.
+    #[arg(long)]
+    force: bool,
+    /// Also restore the tokens that this cluster has deleted. They work again.
+    #[arg(long)]
+    deleted_tokens: bool,
     #[command(flatten)]
     target: Target,
     #[arg(value_name = "FILE")]
@@ -38,30 +47,23 @@ impl Restore {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let parts =
             Part::list(self.only.as_deref()).map_err(|it| format!("Invalid -only: {it}"))?;
+        if self.deleted_tokens && !parts.contains(&Part::Acl) {
+            return Err(Failure::new("-deleted-tokens needs the part acl in -only"));
+        }
         let (file, client) = (open(&self.args)?, connect(&self.target, terminal)?);
         if self.dry_run {
-            let ((_, backup), mut current) = (load(file)?, Vec::new());
-            download(&client, &[("transient", "")], &mut current)
-                .map_err(|it| format!("Error reading the current state: {it}"))?;
-            show(&preview(&load(&*current)?.1, &backup, &parts), terminal);
-            return Ok(());
+            return self.preview(file, &client, &parts, terminal);
         }
-        if parts.contains(&Part::Kv)
-            && lacks_keys(&file).map_err(|it| format!("Error reading snapshot file: {it}"))?
-            && client
-                .get("/v1/kv/", &[("keys", ""), ("separator", "/")])
-                .and_then(Reply::json::<Vec<String>>)
-                .is_ok_and(|it| !it.is_empty())
-        {
-            terminal.note(
-                "Warning: the backup has no keys, so the restore deletes those of the cluster.",
-            );
-        }
-        let query = self.only.as_deref().map(|it| ("only", it));
-        let upload = client.api.upload(&Method::PUT, PATH, query.as_slice(), FileBody(file));
+        let mut query = Vec::from_iter(self.only.as_deref().map(|it| ("only", it)));
+        query.extend(self.force.then_some(("force", "")));
+        query.extend(self.deleted_tokens.then_some(("deleted-tokens", "")));
+        let upload = client.api.upload(&Method::PUT, PATH, &query, FileBody(file));
         let reply = block_on(&client.runtime, upload).and_then(Reply::ok);
-        reply.map_err(|error| format!("Error restoring snapshot: {error}"))?;
+        let reply = reply.map_err(|error| format!("Error restoring snapshot: {error}"))?;
         terminal.line("Restored snapshot");
+        if let Some(count) = reply.tokens_left_out {
+            terminal.note(left_out(count));
+        }
         if parts.contains(&Part::Acl)
             && client.get("/v1/acl/token/self", &[]).is_ok_and(|it| it.status == 403)
         {
@@ -69,16 +71,48 @@ impl Restore {
         }
         Ok(())
     }
+
+    fn preview(
+        &self,
+        file: File,
+        client: &Client,
+        parts: &[Part],
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        let ((saved, backup), mut current) = (load(file)?, Vec::new());
+        download(client, &[("transient", "")], &mut current)
+            .map_err(|it| format!("Error reading the current state: {it}"))?;
+        let (here, state) = load(&*current)?;
+        let own_token = state.has_acl().then(|| client.get("/v1/acl/token/self", &[]));
+        let own_token = own_token.and_then(|it| it.and_then(Reply::json::<Value>).ok());
+        let request = Request {
+            datacenter: &here.datacenter,
+            caller: own_token.and_then(|it| it["AccessorID"].as_str()?.parse().ok()),
+            now: parse_time(&here.time).unwrap_or_default(),
+            is_report: is_reserved,
+        };
+        let attempt = Attempt { state: &state, backup: &backup, parts, request };
+        if self.deleted_tokens {
+            show(&preview(&state, &backup, parts), terminal);
+        } else {
+            show(&attempt.preview(), terminal);
+            if let count @ 1.. = attempt.deleted_tokens().len() {
+                terminal.note(left_out(count));
+            }
+        }
+        if !self.force
+            && let Err(refusal) = attempt.check(&saved.datacenter)
+        {
+            terminal.note(format!("The servers would refuse this restore. {refusal}."));
+        }
+        Ok(())
+    }
 }
 
-/// Whether the file is a backup without keys. A pipe or a large file is not read twice to find out.
-fn lacks_keys(mut file: &File) -> io::Result<bool> {
-    if !file.metadata().is_ok_and(|it| it.is_file() && it.len() <= 256 << 10) {
-        return Ok(false);
-    }
-    let backup = load(file);
-    file.rewind()?;
-    Ok(backup.is_ok_and(|it| preview(&Store::default().snapshot(), &it.1, &[Part::Kv]).is_empty()))
+fn left_out(count: impl Display) -> String {
+    format!(
+        "Tokens left out, because this cluster has deleted them: {count}. To bring them back, add -deleted-tokens."
+    )
 }
 
 fn show(differences: &[Difference], terminal: &mut Terminal<'_>) {

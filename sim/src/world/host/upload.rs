@@ -55,7 +55,7 @@ impl World {
         let Some(backup) = truth.get(Index(at as u64)).map(|it| it.state.to_backup()) else {
             return;
         };
-        let request = Request::new(Method::Put, PATH, "", Bytes::new());
+        let request = Request::new(Method::Put, PATH, "force&deleted-tokens", Bytes::new());
         let (upload, action) = Upload::begin(id, request.to_owned(&self.hosts[n].name));
         let chunks = chunks(&backup);
         self.hosts[n].shell.uploads.insert(id, Uploading { upload, chunks, is_damaged });

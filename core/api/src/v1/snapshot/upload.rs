@@ -4,13 +4,17 @@
 //!   probe ──> chunk 0 ──> chunk 1 ──> … ──> commit ──> the response
 //!                └───────────┴──────────────────┴─> abort ──┘
 //! ```
+//!
+//! If the backup has tokens that the cluster has deleted, the first commit only counts them for the response.
 
 use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_base::bug;
 use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
+use tribune_state::restore::DELETED_TOKENS;
 
-use super::UploadStep;
+use super::{COUNT, ORIGIN, UploadStep};
 use crate::wire::error::Error;
 use crate::wire::http::{OwnedRequest, Response};
 
@@ -25,6 +29,10 @@ pub struct Upload {
     chunks: u64,
     /// How often the current step was repeated.
     retries: u32,
+    /// The datacenter of the backup. Empty: it is unknown.
+    origin: String,
+    /// How many of its tokens the cluster has deleted, once the leader has said so.
+    deleted_tokens: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -57,9 +65,22 @@ pub enum UploadAction {
 impl Upload {
     /// Begins an upload with a new id, for the client's `request`.
     pub fn begin(id: Uuid, request: OwnedRequest) -> (Self, UploadAction) {
-        let this = Self { id, request, stage: Stage::Probe, chunks: 0, retries: 0 };
+        let this = Self {
+            id,
+            request,
+            stage: Stage::Probe,
+            chunks: 0,
+            retries: 0,
+            origin: String::new(),
+            deleted_tokens: None,
+        };
         let action = this.send(Duration::ZERO);
         (this, action)
+    }
+
+    /// The archive names the datacenter that it is of.
+    pub fn set_origin(&mut self, datacenter: String) {
+        self.origin = datacenter;
     }
 
     /// The archive has another chunk, or has ended and is verified (`None`), or is damaged.
@@ -83,7 +104,17 @@ impl Upload {
         match &mut self.stage {
             // If the abort has failed too, the leader discards the upload later.
             Stage::Abort(failure) => UploadAction::Done(failure.clone()),
-            Stage::Commit(_) if response.status == 200 => UploadAction::Done(response),
+            Stage::Commit(_) if response.status == 200 => {
+                response.headers.extend(self.deleted_tokens.map(|it| (LEFT_OUT, it.to_string())));
+                UploadAction::Done(response)
+            }
+            Stage::Commit(_)
+                if self.deleted_tokens.is_none()
+                    && let Some(count) = deleted_tokens(&response) =>
+            {
+                self.deleted_tokens = Some(count);
+                self.send(Duration::ZERO)
+            }
             Stage::Probe | Stage::Chunk(_) if response.status == 200 => UploadAction::Read,
             stage if matches!(response.status, 429 | 500..) && self.retries < RETRIES_MAX => {
                 if let (Stage::Commit(unknown), true) = (stage, is_unknown) {
@@ -119,10 +150,25 @@ impl Upload {
             Stage::Chunk(chunk) => (UploadStep::Chunk(self.chunks - 1), chunk.clone()),
             Stage::Commit(_) => (UploadStep::Commit, Bytes::new()),
         };
-        let request = OwnedRequest { body, ..self.request.for_next(&step.parameters(self.id)) };
+        let mut request = OwnedRequest { body, ..self.request.for_next(&step.parameters(self.id)) };
+        if step == UploadStep::Commit {
+            let origin = utf8_percent_encode(&self.origin, NON_ALPHANUMERIC);
+            request = request.for_next(&format!("{ORIGIN}={origin}"));
+            if self.deleted_tokens.is_none() {
+                request = request.for_next(COUNT);
+            }
+        }
         UploadAction::Send { request, pause }
     }
 }
+
+/// The number in the refusal of a commit that has only counted the deleted tokens.
+fn deleted_tokens(response: &Response) -> Option<u64> {
+    str::from_utf8(&response.body).ok()?.strip_prefix(DELETED_TOKENS)?.trim().parse().ok()
+}
+
+/// The header with the number of the backup's tokens that stay deleted.
+const LEFT_OUT: &str = "X-Tokens-Left-Out";
 
 const RETRIES_MAX: u32 = 3;
 

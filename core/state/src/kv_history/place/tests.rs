@@ -163,7 +163,7 @@ fn a_new_cluster_in_format_5_does_not_inherit_the_time_of_a_backup() {
         let bytes = lost.store.view().to_backup().to_chunks().remove(0);
         new.apply(Command::Chunk { id, number: 0, bytes }.into());
         assert_eq!(new.store.view().format_for_time(wall(0)), Format::FIFTH);
-        new.apply(Command::Commit { id, parts: Part::ALL.into() }.into());
+        new.apply(Command::Commit { id, parts: Part::ALL.into(), guard: None }.into());
         assert_eq!(new.store.view().all().kv_newest_version(b"a").unwrap().time, Some(wall(want)));
     }
 }

@@ -238,6 +238,16 @@ impl Snapshot {
         !self.acl_status().settings.datacenter.is_empty()
     }
 
+    /// The index that a bootstrap needs in the reset file. Zero: it needs none. Tokens from another cluster count as a
+    /// bootstrap, because they have been managed there.
+    pub fn bootstrap_reset_index(&self) -> Index {
+        let status = self.acl_status();
+        let has_tokens = self.all().acl_rows_of(Kind::Token).any(|it| it.id != ANONYMOUS);
+        let restored = if has_tokens { self.restored_at() } else { Index(0) };
+        let indexes = [status.bootstrapped, status.copied.0, restored];
+        indexes.into_iter().find(|it| *it != Index(0)).unwrap_or_default()
+    }
+
     /// When the next token expires.
     pub fn next_token_expiry(&self) -> Option<WallTime> {
         self.acl.0.by_expiry.first().map(|((at, _), ())| *at)

@@ -85,7 +85,8 @@ impl Server<'_> {
         pretty: bool,
     ) -> Result<Prepared, Error> {
         let own = Target::Id(Kind::Token, caller.accessor.unwrap_or_default());
-        if self.context.acl.primary.is_some() && self.is_global(&change, &own) {
+        let is_global = self.is_global(&change, &own);
+        if self.context.acl.primary.is_some() && is_global {
             return Ok(Prepared::Primary);
         }
         // These changes need no permission, so the server answers for them.
@@ -121,6 +122,13 @@ impl Server<'_> {
                 (Command::Delete(row.key()), WriteAnswer::Bool)
             }
         };
+        if is_global && self.state.acl_status().settings.is_secondary {
+            return Err(Error::Refused(format!(
+                "The leader copies tokens and policies from another datacenter, and would undo this change. Give the \
+                 server {} the same primary_datacenter as the others",
+                self.context.node
+            )));
+        }
         if let Command::Create(row) | Command::Update(row) = &command {
             self.check_for_logins(row)?;
         }
@@ -164,15 +172,16 @@ impl Server<'_> {
     }
 
     fn bootstrap(&mut self, secret: Option<Secret>) -> Result<(Command, WriteAnswer), Error> {
-        let previous = self.state.acl_status().bootstrapped;
-        if ![Index(0), self.reset].contains(&previous) {
+        let reset = self.state.bootstrap_reset_index();
+        if ![Index(0), self.reset].contains(&reset) {
             return Err(Error::Denied(format!(
-                "ACL bootstrap no longer allowed (reset index: {previous})"
+                "ACL bootstrap no longer allowed (reset index: {reset})"
             )));
         }
         let token = Body::Token(Token { grants: Grants::management(), ..Token::default() });
         let (row, written) =
             self.identify(Row::new(Uuid(0), "Bootstrap Token (Global Management)", token), secret)?;
+        let previous = self.state.acl_status().bootstrapped;
         Ok((Command::Bootstrap(row, previous), WriteAnswer::Acl(written.of_bootstrap())))
     }
 

@@ -327,6 +327,13 @@ impl Membership {
         self.lan.set_state_tags(now, tags);
     }
 
+    /// The same in the WAN pool.
+    pub(crate) fn set_wan_state_tags(&mut self, now: Instant, tags: BTreeMap<String, String>) {
+        if let Some(wan) = &mut self.wan {
+            wan.set_state_tags(now, tags);
+        }
+    }
+
     /// The keys or the certificates of this agent have changed.
     pub(crate) fn set_security(&mut self, now: Instant, security: &Security) {
         iter::once(&mut self.lan)

@@ -12,6 +12,7 @@ pub mod bootstrap;
 pub mod comparison;
 pub(crate) mod consensus;
 mod contact;
+mod copies;
 mod discovery;
 mod failover;
 mod generations;
@@ -24,6 +25,7 @@ mod members;
 mod moves;
 mod operator;
 mod planted;
+mod primaries;
 mod publisher;
 mod raft_outputs;
 mod read;
@@ -68,6 +70,7 @@ use halt::Halt;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
 use moves::Moves;
+use primaries::Primaries;
 use publisher::Publisher;
 use read::Reads;
 use replica::Replica;
@@ -91,6 +94,7 @@ pub(crate) struct Server {
     /// The moves of the other servers, and those of this one.
     moves: Moves,
     own_moves: ServerMoves,
+    primaries: Primaries,
     /// The end of the log at the start.
     first_last: LogId,
     /// The greatest end that the log has had since. A new leader can replace that end by older entries.
@@ -124,6 +128,7 @@ impl Server {
         let split = Split::new(cx, files, &mut consensus);
         Self {
             moves: Moves::default(),
+            primaries: Primaries::default(),
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
             first_last: consensus.raft().last(),
             greatest_last: consensus.raft().last(),

@@ -145,7 +145,12 @@ groups:
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="replication_paused"})
         for: 1m
         annotations:
-          summary: "The datacenter {{ $labels.subject }} was rebuilt, so the replication from it is paused."
+          summary: "The replication from {{ $labels.subject }} is paused, because it would lose data."
+      - alert: TribunePrimariesDiffer
+        expr: max by (datacenter, severity) (consul_diagnose_finding{kind="primaries_differ"})
+        for: 5m
+        annotations:
+          summary: "The servers disagree about the primary datacenter."
       - alert: TribuneReplicationFailed
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"kv_replication_failed|acl_replication_failed"})
         for: 1m

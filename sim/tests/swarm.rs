@@ -180,7 +180,7 @@ fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
         (Bug::M15, Secure, |it| it.has(|it| matches!(it, Fault::Recover { .. })), "PR-2"),
         (Bug::D07, Open, |it| it.setup.has_users, "DN-1"),
         (Bug::D08, Tokens, |it| it.setup.secondary != 0, "DN-2"),
-        (Bug::D09, Open, |it| it.setup.replicated_prefix.is_some(), "KR-2"),
+        (Bug::D09, Open, |it| it.setup.replicated_prefix.is_some(), "KR-3"),
         (Bug::S08, Secure, |_| true, "SE-1"),
         (Bug::S09, Secure, |_| true, "SE-2"),
         (Bug::S10, Secure, |it| it.has(|it| *it == Fault::Errand(Errand::CutForGood)), "SE-3"),

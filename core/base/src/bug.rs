@@ -412,7 +412,7 @@ catalogue! {
     D06 "the log is flushed only when it is closed" Planted;
     D07 "DNS answers from a state of any age" Planted;
     D08 "a DNS question takes a local token to another datacenter" Planted;
-    D09 "a replicated key that a client has changed stays so until the source changes" Planted;
+    D09 "a replica acknowledges the change of a copied key, and undoes it" Planted;
 
     E01 "a container that a list lacks is removed without an inspection" Planted;
     E02 "the services of containers are removed when the engine is unreachable" Planted;

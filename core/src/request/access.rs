@@ -418,12 +418,17 @@ impl<A: Answers> Arrival<'_, A> {
 
     pub(crate) fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
         let context = &self.view.context;
-        // Two datacenters may each name the other as the primary.
-        let Some(primary) =
-            context.acl.primary.clone().filter(|_| !request.query.starts_with(TO_PRIMARY))
-        else {
+        let Some(primary) = context.acl.primary.clone() else {
             return Step::Done(Error::NoPathToDatacenter.into());
         };
+        // Two datacenters may each name the other as the primary.
+        if request.query.starts_with(TO_PRIMARY) {
+            let text = format!(
+                "{} is not the primary datacenter, but follows {primary}. Set the same primary_datacenter on all servers",
+                context.datacenter
+            );
+            return Step::Done(Error::Refused(text).into());
+        }
         let request = Request { token: self.without_local(request.token), ..request.clone() };
         let request =
             request.to_owned(&context.node).for_next(&format!("{TO_PRIMARY}&dc={primary}"));

@@ -11,7 +11,7 @@ use tribune_gossip::{Change, Member, MemberEvent, Status};
 use super::Server;
 use super::discovery::{self, Condition, Discovery};
 use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
-use super::moves;
+use super::{moves, primaries};
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::identity::generation::{
@@ -42,6 +42,7 @@ impl Server {
             stances: self.split.stances(&self.consensus),
         };
         self.discovery.announce(cx, membership, &self.consensus, condition);
+        self.primaries.announce(cx, membership, self.replica.view());
     }
 
     /// Whether this server should join the pool again: it has no cluster yet, or a member of its Raft
@@ -184,6 +185,7 @@ impl Server {
         if let Some(leadership) = &self.leadership {
             findings.extend(leadership.findings(cx));
             findings.extend(self.refused_servers(cx));
+            findings.extend(primaries::finding(cx, membership));
         }
         findings
     }

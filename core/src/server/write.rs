@@ -5,10 +5,12 @@ use std::{mem, slice};
 
 use bytes::Bytes;
 use tribune_api::config::intentions::needs_expansion;
+use tribune_api::delivery;
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
+use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
@@ -17,9 +19,10 @@ use tribune_state::kv::Command::{Cas, Set};
 use tribune_state::kv_history::Now;
 use tribune_state::quota::Quota;
 use tribune_state::receipt::Mark;
-use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog};
+use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog, restore};
 
 use super::consensus::Consensus;
+use super::copies::Copies;
 use super::intentions;
 use super::recent_writes::RecentWrites;
 use super::replica::Replica;
@@ -57,6 +60,7 @@ pub(crate) struct Writes {
     quota: Quota,
     mesh: intentions::Unapplied,
     recent: RecentWrites,
+    pub(super) copies: Copies,
 }
 
 /// An uncommitted entry of this leader.
@@ -131,7 +135,8 @@ impl Writes {
         }
         // The admission may add commands that the client has no permission for, so a write that must wait goes without it.
         if !consensus.is_transferring()
-            && let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut())
+            && let Err(refusal) =
+                self.admit_client(cx, consensus, replica, permit.entry_mut(), write.caller.token)
         {
             return cx.fail(id, refusal.into());
         }
@@ -198,6 +203,30 @@ impl Writes {
     /// The entry that this leader proposes instead of `entry`, if there is one.
     pub(crate) fn expand(&mut self, replica: &Replica, entry: &Entry) -> Option<Entry> {
         self.mesh.expand(replica.view(), entry)
+    }
+
+    /// Like [`admit`](Self::admit), for the entry of a client with this token. It must not change copied keys, or restore
+    /// the wrong backup.
+    fn admit_client(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        entry: &mut Entry,
+        token: Option<Digest>,
+    ) -> Result<(), Refusal> {
+        let state = replica.view();
+        self.copies.admit(cx.config().kv_replication.as_ref(), state, entry)?;
+        if entry.has_guard() {
+            let request = restore::Request {
+                datacenter: &cx.config().datacenter,
+                caller: token.and_then(|it| state.token(&it)).map(|it| it.0.id),
+                now: cx.wall(),
+                is_report: delivery::is_reserved,
+            };
+            entry.guard_restore(state, request)?;
+        }
+        self.admit(cx, consensus, replica, entry)
     }
 
     /// Places the times in the next entry of this leader, and checks that the state has room for it.
@@ -404,6 +433,7 @@ impl Writes {
     ) {
         self.mesh = intentions::Unapplied::default();
         self.recent = RecentWrites::default();
+        self.copies = Copies::default();
         for Proposed { proposer, .. } in mem::take(&mut self.proposed) {
             self.fail(cx, consensus, local, proposer, RpcError::LeadershipLost);
         }
@@ -565,7 +595,8 @@ impl Writes {
             return Err(RpcError::Superseded);
         }
         if proposal.sync.is_none()
-            && let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut())
+            && let Err(refusal) =
+                self.admit_client(cx, consensus, replica, permit.entry_mut(), proposal.token)
         {
             let outcomes = vec![Err(refusal); entry.commands.len()];
             return Ok(Some(Committed { index: Index(0), outcomes }));
@@ -605,7 +636,10 @@ impl Writes {
 /// Whether this server leads, and knows the tokens, intentions and format that it needs. A new leader may not have
 /// applied the last revocation yet. One with a full disk leaves the entry to its successor, while it may get one.
 fn can_propose(cx: &Cx, consensus: &Consensus, (entry, mark): (&Entry, Option<Mark>)) -> bool {
-    let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry) || mark.is_some();
+    let needs_state = cx.acl().is_on() && !bug!(A04)
+        || needs_expansion(entry)
+        || mark.is_some()
+        || entry.has_guard();
     let hands_over = consensus.awaits_successor(cx);
     !hands_over && if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
 }

@@ -24,11 +24,14 @@ pub struct Replica {
     pub prefix: Option<String>,
 }
 
+/// Takes the place of a cluster that this datacenter no longer follows. The rows here may have changed since.
+pub const FORMER: WallTime = WallTime(0);
+
 /// A change of the sources.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(flat)]
 pub enum Command {
-    /// These rows come from the cluster that was founded then.
+    /// These rows come from the cluster that was founded then. See also [`FORMER`].
     #[n(1)]
     Follow(#[n(0)] Replica, #[n(1)] WallTime),
     /// Forgets all sources, so that the next clusters to answer take their places.
@@ -86,5 +89,10 @@ impl Snapshot {
     /// When the cluster was founded that these rows come from, if that is known.
     pub fn source_of(&self, replica: &Replica) -> Option<WallTime> {
         self.source.get(replica).copied()
+    }
+
+    /// All present and [former](FORMER) sources.
+    pub fn sources(&self) -> impl Iterator<Item = (&Replica, WallTime)> {
+        self.source.iter().map(|(replica, founded)| (replica, *founded))
     }
 }

@@ -67,9 +67,12 @@ fn replication_continues_after_a_leader_change_and_a_partition() {
     }
     assert_eq!(status(&mut world, "n1")["Enabled"], false);
 
-    // Local changes under the prefix are reverted.
-    write(&mut world, "b2", kv_set("config/a", "mine"));
-    write(&mut world, "b2", kv_set("config/b", "mine"));
+    // Local changes under the prefix are refused, at the leader and through each follower.
+    for name in ["b1", "b2", "b3"] {
+        let refused = world.write(name, kv_set("config/a", "mine"));
+        world.run(Duration::from_millis(500));
+        assert_eq!(world.reply(refused).status, 400, "{name}");
+    }
     world.run(Duration::from_secs(1));
     assert_eq!(keys(&world, "b3"), ["config/a=1", "mine=1"]);
 

@@ -1,8 +1,8 @@
 //! Replicates keys from another datacenter. The source wins.
 //!
 //! For each prefix, the leader lists all keys at the source, and then follows their changes. It proposes the
-//! differences to the keys here, some at a time. A change that a client makes here below the prefix is such a
-//! difference, and is undone.
+//! differences to the keys here, some at a time. It [refuses](crate::server::copies) the changes of clients below
+//! the prefix. Those of a restore are such differences, and are undone.
 //!
 //! Changes do not show that the source was restored, or that the token may read other keys now. Therefore the
 //! leader lists the keys again after a failed request, after a wait that has ended early without a change, and from
@@ -23,7 +23,6 @@ use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::replication::{self, Listing, PrefixStatus, Status};
 use tribune_base::backoff::Backoff;
-use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -31,7 +30,7 @@ use tribune_state::{Command, Entry, Snapshot, kv};
 
 use self::mirror::Mirror;
 use super::LeaderContext;
-use super::source::{Failure, Source};
+use super::source::{Effect, Failure, FormerSources, Source};
 use crate::config;
 use crate::cx::Cx;
 use crate::rpc::Request;
@@ -43,6 +42,7 @@ pub(super) struct KvReplication {
     /// The other datacenter.
     source: String,
     streams: Vec<Stream>,
+    former: FormerSources,
 }
 
 /// The replication of one prefix.
@@ -106,7 +106,7 @@ impl KvReplication {
         let Some(config) = config else { return Self::default() };
         let streams =
             config.prefixes.iter().map(|it| Stream::new(&config.source, it, now)).collect();
-        Self { source: config.source.clone(), streams }
+        Self { source: config.source.clone(), streams, former: FormerSources::default() }
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
@@ -116,6 +116,7 @@ impl KvReplication {
     /// Takes the next steps for all prefixes.
     pub(super) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
+        self.former.record(leader);
         self.streams.iter_mut().for_each(|it| it.source.record(leader));
         while let Some((stream, action)) =
             self.poll(now, leader.replica.applied(), leader.replica.view())
@@ -175,6 +176,11 @@ impl KvReplication {
                 leader.replica.view(),
                 &mut leader.cx.rng,
             );
+            let (readable, prefix) = (&mut leader.writes.copies.readable, stream.prefix.clone());
+            match stream.mirror.as_ref().and_then(Mirror::permissions) {
+                Some(permissions) => readable.insert(prefix, permissions.clone()),
+                None => readable.remove(&prefix),
+            };
         }
         self.advance(leader);
     }
@@ -253,9 +259,6 @@ impl Stream {
     /// Returns the changes that make the keys here equal to those at the source, if any are necessary.
     fn compare(&mut self, now: Instant, local: &Snapshot) -> Option<Entry> {
         let mirror = self.mirror.as_mut()?;
-        if bug!(D09) && self.replicated == mirror.source().index {
-            return None;
-        }
         let commands = mirror.differences(&self.prefix, local);
         if commands.is_empty() {
             self.replicated = mirror.source().index;
@@ -320,8 +323,7 @@ impl Stream {
         local: &Snapshot,
     ) -> Result<Duration, String> {
         let listing = replication::listing(response)?;
-        let keys = local.all().kv_from(&self.prefix, &self.prefix);
-        self.source.admit(local, keys.map(|it| listing.entries.contains_key(it.0)))?;
+        self.source.decide(local, || Effect::of_keys(&self.prefix, local, &listing))?;
         if replication::may_hide_keys(response) {
             self.partial = Some(listing);
         } else {

@@ -1,18 +1,24 @@
-//! Keeps a replicator from following a source that has lost its data.
+//! Keeps a replicator from following a source that lacks the data here.
 //!
 //! The state records which cluster each replica comes from. Another cluster in that datacenter takes its place if
-//! that deletes no row here, or if it has restored a backup that has some of these rows. Otherwise the replication
-//! pauses, until one of the two holds or an operator lets the state forget its sources.
+//! that deletes no row here, or if it has restored a backup that has some of these rows. A source with another name, or
+//! one that was not followed for a while, must also bring back no deleted token and change no permission. Otherwise the
+//! replication pauses, until that holds or an operator resumes it.
 
-use tribune_api::diagnosis::{Finding, Severity};
+mod effect;
+
+use std::mem;
+
+use tribune_api::diagnosis::{self, Finding, Severity};
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::replication::SourceCluster;
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_state::source::{Command, Replica};
+use tribune_state::source::{Command, FORMER, Replica};
 use tribune_state::{Format, Snapshot};
 
+pub(super) use self::effect::Effect;
 use super::LeaderContext;
 use crate::cx::Cx;
 
@@ -27,8 +33,46 @@ pub(super) struct Source {
     /// The entry that records it.
     proposed: Index,
     pause: Option<Finding>,
+    /// When an operator has last resumed the replication, and whether no list has been accepted since.
+    resumed: Option<Index>,
+    is_resumed: bool,
     /// Of the requests to the source.
     pub(super) failure: Failure,
+}
+
+/// Why a replication pauses.
+struct Objection {
+    reason: String,
+    /// The names of the rows concerned.
+    rows: Vec<String>,
+    remedy: &'static str,
+}
+
+/// Marks the sources that this leader does not follow as former ones, so that none returns without a comparison.
+#[derive(Debug, Default)]
+pub(super) struct FormerSources {
+    proposed: Index,
+}
+
+impl FormerSources {
+    pub(super) fn record(&mut self, leader: &mut LeaderContext<'_>) {
+        let (config, replica) = (leader.cx.config(), leader.replica);
+        let is_followed = |Replica { datacenter, prefix }: &Replica| match prefix {
+            None => leader.cx.acl().primary.as_ref() == Some(datacenter),
+            Some(prefix) => config
+                .kv_replication
+                .as_ref()
+                .is_some_and(|it| it.source == *datacenter && it.prefixes.contains(prefix)),
+        };
+        let former = replica.view().sources().find(|it| it.1 != FORMER && !is_followed(it.0));
+        if let Some((former, _)) = former
+            && self.proposed <= replica.applied()
+            && !leader.consensus.is_disk_full()
+            && let Ok(index) = leader.propose(Command::Follow(former.clone(), FORMER))
+        {
+            self.proposed = index;
+        }
+    }
 }
 
 /// Since when all attempts at something have failed, and the last error.
@@ -57,6 +101,8 @@ impl Source {
             accepted: None,
             proposed: Index(0),
             pause: None,
+            resumed: None,
+            is_resumed: false,
             failure: Failure::default(),
         }
     }
@@ -79,41 +125,95 @@ impl Source {
         true
     }
 
-    /// Decides about an answer of the source. `kept` says for each row here whether the source has it.
+    /// Decides about an answer of the source. `effect` compares it with the rows here.
     ///
     /// # Errors
     ///
-    /// The replication pauses, for this reason.
+    /// The replication pauses, for this reason. It names no rows, because it is shown without a permission.
+    pub(super) fn decide(
+        &mut self,
+        state: &Snapshot,
+        effect: impl FnOnce() -> Effect,
+    ) -> Result<(), String> {
+        self.pause = None;
+        let Some(cluster) = self.candidate.take() else { return Ok(()) };
+        let is_trusted =
+            mem::take(&mut self.is_resumed) || self.known(state) == Some(cluster.founded);
+        if !is_trusted
+            && !bug!(I06)
+            && let Some(Objection { reason, rows, remedy }) =
+                self.objection(state, cluster, effect())
+        {
+            let datacenter = &self.replica.datacenter;
+            let problem = format!("The replication from {datacenter} is paused. {reason}");
+            let advice = format!(
+                "{remedy} To delete what it lacks instead, run `tribune operator resume-replication`."
+            );
+            let pause =
+                |it| Severity::Critical.finding("replication_paused", datacenter, it, &advice);
+            self.pause = Some(pause(format!("{problem}: {}.", diagnosis::list(&rows))));
+            return Err(pause(format!("{problem}.")).to_string());
+        }
+        self.accepted = Some(cluster.founded);
+        Ok(())
+    }
+
+    /// Like [`decide`](Self::decide). `kept` says for each row here whether the source has it.
     pub(super) fn admit(
         &mut self,
         state: &Snapshot,
         kept: impl Iterator<Item = bool>,
     ) -> Result<(), String> {
-        self.pause = None;
-        let Some(SourceCluster { founded, is_restored }) = self.candidate.take() else {
-            return Ok(());
+        self.decide(state, || {
+            let kept: Vec<_> = kept.collect();
+            let lost = kept.iter().filter(|it| !**it).map(|_| "a row".to_owned()).collect();
+            Effect { total: kept.len(), lost, ..Effect::default() }
+        })
+    }
+
+    /// Why a cluster that is not the known one must not be followed, if it must not.
+    fn objection(
+        &self,
+        state: &Snapshot,
+        SourceCluster { founded, is_restored }: SourceCluster,
+        Effect { total, lost, reverted, neighbours }: Effect,
+    ) -> Option<Objection> {
+        let lacks = format!("lacks {} of the {total} {}", lost.len(), self.rows());
+        let known = self.known(state);
+        let has_had_other = state.sources().any(|it| it.0.prefix == self.replica.prefix);
+        let was_primary =
+            self.replica.prefix.is_none() && state.acl_status().bootstrapped != Index(0);
+        let objection = if known.is_some_and(|it| it != FORMER) {
+            if is_restored && lost.len() < total {
+                return None;
+            }
+            let reason =
+                format!("That datacenter has another cluster, founded {founded}, which {lacks}");
+            Objection { reason, rows: lost, remedy: "Restore its backup." }
+        } else if has_had_other || was_primary {
+            let mut reason = format!("That datacenter is a new source, and {lacks}");
+            if !reverted.is_empty() {
+                reason = format!("{reason}. It would bring back or change {}", reverted.len());
+            }
+            let remedy =
+                "Check the name of the source, and repeat there the changes that it has missed.";
+            Objection { reason, rows: [lost, reverted].concat(), remedy }
+        } else {
+            let reason = format!(
+                "The prefix does not end with a slash, so {} of the {} are outside of its folder, and the source lacks them",
+                neighbours.len(),
+                self.rows()
+            );
+            let remedy = "End the prefix in kv_replication.prefixes with a slash.";
+            Objection { reason, rows: neighbours, remedy }
         };
-        let (total, lost) =
-            kept.fold((0, 0), |(total, lost), it| (total + 1, lost + usize::from(!it)));
-        let is_known = self.known(state).is_none_or(|it| it == founded);
-        if is_known || lost == 0 || is_restored && lost < total || bug!(I06) {
-            self.accepted = Some(founded);
-            return Ok(());
-        }
-        let (datacenter, rows) = (&self.replica.datacenter, self.rows());
-        let problem = format!(
-            "The replication from {datacenter} is paused. That datacenter has another cluster, founded {founded}, which \
-             lacks {lost} of the {total} {rows}."
-        );
-        let advice = "Restore its backup. To delete the copies here instead, run `tribune operator resume-replication`.";
-        Err(self
-            .pause
-            .insert(Severity::Critical.finding("replication_paused", datacenter, problem, advice))
-            .to_string())
+        Some(objection).filter(|it| !it.rows.is_empty())
     }
 
     /// Records the accepted cluster for the next leader, as soon as all servers support that.
     pub(super) fn record(&mut self, leader: &mut LeaderContext<'_>) {
+        let resumed = leader.writes.copies.resumed;
+        self.is_resumed |= mem::replace(&mut self.resumed, resumed) != resumed;
         self.accepted.take_if(|it| leader.replica.view().source_of(&self.replica) == Some(*it));
         if let Some(founded) = self.accepted
             && self.proposed <= leader.replica.applied()
@@ -162,8 +262,9 @@ const LASTING_MIN: Duration = Duration::from_secs(10);
 fn a_source_that_the_state_does_not_have_yet_protects_the_copies() {
     let (state, mut source) = (Snapshot::default(), Source::new("dc1", None));
     assert!(source.has_changed(&Response::text(409, "1 false")));
-    source.admit(&state, [].into_iter()).unwrap();
+    source.decide(&state, Effect::default).unwrap();
     assert!(source.has_changed(&Response::text(409, "2 false")));
-    let refusal = source.admit(&state, [false].into_iter()).unwrap_err();
+    let effect = Effect { total: 1, lost: vec!["a".into()], ..Effect::default() };
+    let refusal = source.decide(&state, || effect).unwrap_err();
     assert!(refusal.contains("lacks 1 of the 1"), "{refusal}");
 }

@@ -6,7 +6,7 @@ use super::connect;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
-/// Follow a source datacenter that was rebuilt. This deletes the replicated keys and tokens that it lacks
+/// Follow a source datacenter that was rebuilt or replaced. This deletes the replicated keys and tokens that it lacks
 #[derive(Args, Debug)]
 pub(crate) struct ResumeReplication {
     #[command(flatten)]

@@ -77,12 +77,16 @@ impl<N: Net> Program<N> {
     fn has_promise_of_freshness(&self, key: &str) -> bool {
         let scenario = &self.all.scenario;
         let mut writers = scenario.workload.writers(key);
-        let mut servers = scenario.topology.servers(self.datacenter);
+        // A copy gets the writes of the source late, and its own datacenter refuses them.
+        let servers = scenario.topology.servers(self.datacenter);
+        let mut replications =
+            servers.filter_map(|it| scenario.settings.configs[it].kv_replication.as_ref());
+        let is_copy = replications.any(|it| it.prefixes.iter().any(|it| key.starts_with(it)));
         matches!(self.client.mode, Mode::Http | Mode::Consistent)
             && !self.client.watches
             && writers
                 .any(|(client, machine)| self.all.datacenter_of(client, machine) == self.datacenter)
-            && servers.all(|it| scenario.settings.configs[it].kv_replication.is_none())
+            && !is_copy
     }
 
     fn edit_writes<T>(&self, key: &str, edit: impl FnOnce(&mut Writes) -> T) -> T {

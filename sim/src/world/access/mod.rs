@@ -9,7 +9,7 @@
 //! | `responses` | AC-1, AC-3, AC-4, AC-9, AC-10, DN-1 and VW-3 |
 //! | `entries` | AC-2, AC-7, AC-8, KV-2, and the expiry of tokens |
 //! | `secrets` | AC-5, and local tokens in messages |
-//! | `replication` | KR-1 and KR-2 |
+//! | `replication` | KR-1 to KR-3 |
 //! | `lasting` | faults that only an operator ends: DG-1, DG-2, AC-11, AC-12, CH-7 and VW-8 |
 //! | `adversary` | AC-6 |
 //! | `security` | the certificates and keys of a secure cluster |

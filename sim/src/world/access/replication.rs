@@ -1,11 +1,13 @@
-//! The oracles for the keys that the secondary datacenter replicates from the primary one. Clients change them in
-//! both.
+//! The oracles for the keys that the secondary datacenter replicates from the primary one. Clients try to change
+//! them in both.
 
+use tribune_api::http::Response;
 use tribune_base::id::Index;
 use tribune_state::source::Replica;
 use tribune_state::{Command, Entry, Snapshot, kv};
 
 use super::Access;
+use super::request::{Action, Request};
 use crate::world::Operation;
 
 impl Access {
@@ -28,6 +30,30 @@ impl Access {
         self.checks.require(found.is_some(), ("KR-1", "entries of the replication"), || {
             format!("{entry:?} fits no state of the source from {before} on")
         });
+    }
+
+    /// Checks that a user changes no copied key. Returns whether the response is the refusal of such a change.
+    pub(super) fn is_refused_as_copy(&mut self, request: &Request, response: &Response) -> bool {
+        let Some(prefix) = self.setup.replicated_prefix.filter(|_| request.datacenter == 1) else {
+            return false;
+        };
+        let is_copy = |key: &str| key.starts_with(prefix);
+        let action = &request.action;
+        let sets = matches!(action, Action::Set(key) if is_copy(key))
+            || matches!(action, Action::SetBoth(a, b) if is_copy(a) || is_copy(b));
+        let deletes =
+            matches!(action, Action::DeleteTree(it) if is_copy(it) || prefix.starts_with(it));
+        if !sets && !deletes {
+            return false;
+        }
+        // Users may delete the copies that the token of the replication may no longer read.
+        let may_succeed = deletes && self.has_tokens();
+        let holds = may_succeed && response.status != 400
+            || response.status != 200 && !request.is_committed;
+        self.checks.require(holds, ("KR-3", "changes of copied keys"), || {
+            format!("{request} changes a copy: {response:?}")
+        });
+        response.status == 400
     }
 
     /// The number of keys and global rows in the secondary datacenter that the primary has had last.

@@ -97,8 +97,11 @@ impl Access {
     pub(super) fn on_response(&mut self, serial: usize, response: &Response) {
         let mut request = self.requests[serial].clone();
         let verdict = request.verdict(response);
-        assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
         self.check_secrets_in(&request, response);
+        if self.is_refused_as_copy(&request, response) {
+            return;
+        }
+        assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
         // The log of the former servers explains each response but those of their successors.
         if verdict.as_ref().is_some_and(|it| request.verdicts_after_rebuild.contains(it)) {
             return self.checks.count(("AC-1", "answers of a rebuilt primary"));

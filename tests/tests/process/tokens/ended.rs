@@ -145,14 +145,16 @@ fn a_replica_keeps_the_keys_that_its_token_may_no_longer_read_and_says_so() {
     token.set_rules(client, r#"key_prefix "config/open/" { policy = "read" }"#);
     client.run(&["kv", "put", "config/later", "1"]);
     client.run(&["kv", "delete", "config/open/a"]);
-    secondary.run(&["kv", "put", "config/open/local", "1"]);
-    eventually("the readable keys follow", || !has("open/a") && !has("open/local"));
+    eventually("the readable keys follow", || !has("open/a"));
     assert!(has_key(&secondary));
     assert!(finding(&secondary, "kv_replication_failed").contains("may not read 1 of the copies"));
     assert!(finding(&secondary, "acl_replication_failed").contains("lacks permission"));
+    // The finding advises to delete these copies.
+    let delete = |key| secondary.call("DELETE", &format!("/v1/kv/config/{key}"), b"").status;
+    assert_eq!(["open/a", "colour", "?recurse"].map(delete), [400, 200, 200]);
 
     token.set_rules(client, REPLICATION);
-    eventually("the other keys follow", || has("later"));
+    eventually("the other keys follow", || has("later") && has("colour"));
     expect_no_refusal(&secondary);
     token.delete(client);
     assert!(finding(&secondary, "kv_replication_failed").contains("ACL not found"));

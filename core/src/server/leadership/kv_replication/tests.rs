@@ -158,7 +158,7 @@ fn the_keys_below_the_prefix_become_those_of_the_source() {
 }
 
 #[test]
-fn a_local_change_below_the_prefix_is_undone() {
+fn a_change_by_a_restore_below_the_prefix_is_undone() {
     let mut setup = Setup::new();
     write(&mut setup.source, "a/1", "x");
     setup.settle(true);

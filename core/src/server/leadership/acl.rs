@@ -14,14 +14,12 @@ use tribune_api::http::Response;
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_state::acl::{
-    ANONYMOUS, Body, Command, Grants, MANAGEMENT, READ_ONLY, Row, Settings, Token,
-};
+use tribune_state::acl::{Body, Command, Grants, Row, Settings, Token};
 use tribune_state::{Entry, Snapshot};
 
 use super::LeaderContext;
 use super::settings::Voters;
-use super::source::Source;
+use super::source::{Effect, Source};
 use crate::config::CLOSED;
 use crate::cx::Cx;
 use crate::event::Event;
@@ -50,7 +48,7 @@ impl AclDuties {
     /// Stores the settings of this leader, and the first management token.
     pub(crate) fn configure(&mut self, leader: &mut LeaderContext<'_>) {
         let (context, state) = (leader.cx.config().context.clone(), leader.replica.view());
-        let (own, status) = (&context.acl, state.acl_status());
+        let own = &context.acl;
         if !own.is_on() && !state.has_acl() {
             return;
         }
@@ -58,7 +56,7 @@ impl AclDuties {
         let mut commands = vec![Command::Configure(settings).into()];
         if let Some(initial) = &own.initial_management
             && own.primary.is_none()
-            && status.bootstrapped == Index(0)
+            && state.bootstrap_reset_index() == Index(0)
         {
             let secret = context.store_secret(initial.secret.borrowed());
             let token =
@@ -157,14 +155,8 @@ impl AclDuties {
         let result = match (response.status, response.meta, cbor::decode::<Changes>(&response.body))
         {
             (200, Some(meta), Ok(changes)) => {
-                let own = state
-                    .all()
-                    .acl_rows()
-                    .filter(|it| it.is_global() && !BUILT_IN.contains(&it.id));
-                let is_kept = |row: &Row| {
-                    changes.remaining.as_ref().is_none_or(|it| it.binary_search(&row.key()).is_ok())
-                };
-                source.admit(state, own.map(is_kept)).map(|()| (meta.index, changes))
+                let effect = || Effect::of_acl(state, &changes, leader.cx.wall());
+                source.admit(state, effect).map(|()| (meta.index, changes))
             }
             _ => Err(String::from_utf8_lossy(&response.body).chars().take(500).collect()),
         };
@@ -212,9 +204,6 @@ fn settings(leader: &LeaderContext<'_>, voters: &Voters) -> Settings {
         is_secondary: own.primary.is_some(),
     }
 }
-
-/// The ids of the rows that each cluster has.
-const BUILT_IN: [Uuid; 3] = [MANAGEMENT, READ_ONLY, ANONYMOUS];
 
 /// The commands that make the changes of the primary datacenter. Removals come first.
 fn copy(Changes { written, remaining }: Changes, state: &Snapshot) -> Vec<Command> {

@@ -323,7 +323,7 @@ impl Stream {
         local: &Snapshot,
     ) -> Result<Duration, String> {
         let listing = replication::listing(response)?;
-        self.source.decide(local, || Effect::of_keys(&self.prefix, local, &listing))?;
+        self.source.admit(local, || Effect::of_keys(&self.prefix, local, &listing))?;
         if replication::may_hide_keys(response) {
             self.partial = Some(listing);
         } else {

@@ -130,7 +130,7 @@ impl Source {
     /// # Errors
     ///
     /// The replication pauses, for this reason. It names no rows, because it is shown without a permission.
-    pub(super) fn decide(
+    pub(super) fn admit(
         &mut self,
         state: &Snapshot,
         effect: impl FnOnce() -> Effect,
@@ -156,19 +156,6 @@ impl Source {
         }
         self.accepted = Some(cluster.founded);
         Ok(())
-    }
-
-    /// Like [`decide`](Self::decide). `kept` says for each row here whether the source has it.
-    pub(super) fn admit(
-        &mut self,
-        state: &Snapshot,
-        kept: impl Iterator<Item = bool>,
-    ) -> Result<(), String> {
-        self.decide(state, || {
-            let kept: Vec<_> = kept.collect();
-            let lost = kept.iter().filter(|it| !**it).map(|_| "a row".to_owned()).collect();
-            Effect { total: kept.len(), lost, ..Effect::default() }
-        })
     }
 
     /// Why a cluster that is not the known one must not be followed, if it must not.
@@ -262,9 +249,9 @@ const LASTING_MIN: Duration = Duration::from_secs(10);
 fn a_source_that_the_state_does_not_have_yet_protects_the_copies() {
     let (state, mut source) = (Snapshot::default(), Source::new("dc1", None));
     assert!(source.has_changed(&Response::text(409, "1 false")));
-    source.decide(&state, Effect::default).unwrap();
+    source.admit(&state, Effect::default).unwrap();
     assert!(source.has_changed(&Response::text(409, "2 false")));
     let effect = Effect { total: 1, lost: vec!["a".into()], ..Effect::default() };
-    let refusal = source.decide(&state, || effect).unwrap_err();
+    let refusal = source.admit(&state, || effect).unwrap_err();
     assert!(refusal.contains("lacks 1 of the 1"), "{refusal}");
 }

@@ -100,6 +100,36 @@ fn one_follower_that_calls_itself_the_primary_changes_no_token_and_is_reported()
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn no_datacenter_follows_a_new_primary_that_has_missed_changes() {
+    let [mut one, mut two, mut three] = federation();
+    let revoked = create(&one, "revoked");
+    eventually("all have the token", || has(&two, "revoked") && has(&three, "revoked"));
+    two.kill();
+    let late = create(&one, "late");
+    one.call("DELETE", &revoked, b"");
+    eventually("dc3 has both changes", || has(&three, "late") && !has(&three, "revoked"));
+    one.kill();
+    start(&mut two, "dc2");
+    start(&mut three, "dc2");
+    let paused = finding(&three, "replication_paused");
+    assert!(paused.contains("late") && paused.contains("revoked"), "{paused}");
+    assert!(has(&three, "late") && !has(&three, "revoked"));
+    assert!(!three.get("/v1/acl/replication").text().contains("revoked"), "it needs no token");
+
+    // The former primary has the same to lose. A token that would return is enough for a pause.
+    start(&mut one, "dc2");
+    assert!(finding(&one, "replication_paused").contains("late"));
+    let accessor = late.rsplit('/').next().unwrap();
+    two.put("/v1/acl/token", format!(r#"{{"AccessorID": "{accessor}", "Description": "again"}}"#));
+    eventually("only the deleted token is left", || diagnosis(&three).contains("lacks 0 of"));
+    three.run(&["operator", "resume-replication"]);
+    eventually("dc3 follows", || has(&three, "revoked"));
+    two.call("DELETE", &revoked, b"");
+    eventually("dc1 follows by itself", || has(&one, "again") && !has(&one, "revoked"));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn two_primaries_and_a_circle_are_reported_on_both_sides() {
     let [mut one, mut two] = federation();
     let mut apart = prepare("o1", "own", &["-bootstrap", &format!("-retry-join-wan={}", one.wan)]);

@@ -13,7 +13,7 @@ use crate::config::KvReplication;
 
 /// What the writes of a leader and its replication know of each other.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct ReplicatedKeys {
     /// For each prefix whose list may hide keys, what the token may read at the source.
     pub(super) readable: BTreeMap<Bytes, Permissions>,
     /// The last applied entry at the time when an operator last resumed the replication.
@@ -28,7 +28,7 @@ struct Keys<'a> {
     is_deletion: bool,
 }
 
-impl Copies {
+impl ReplicatedKeys {
     /// Checks the entry of a client.
     pub(super) fn admit(
         &mut self,

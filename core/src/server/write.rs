@@ -22,7 +22,7 @@ use tribune_state::receipt::Mark;
 use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog, restore};
 
 use super::consensus::Consensus;
-use super::copies::Copies;
+use super::copies::ReplicatedKeys;
 use super::intentions;
 use super::recent_writes::RecentWrites;
 use super::replica::Replica;
@@ -60,7 +60,7 @@ pub(crate) struct Writes {
     quota: Quota,
     mesh: intentions::Unapplied,
     recent: RecentWrites,
-    pub(super) copies: Copies,
+    pub(super) copies: ReplicatedKeys,
 }
 
 /// An uncommitted entry of this leader.
@@ -433,7 +433,7 @@ impl Writes {
     ) {
         self.mesh = intentions::Unapplied::default();
         self.recent = RecentWrites::default();
-        self.copies = Copies::default();
+        self.copies = ReplicatedKeys::default();
         for Proposed { proposer, .. } in mem::take(&mut self.proposed) {
             self.fail(cx, consensus, local, proposer, RpcError::LeadershipLost);
         }

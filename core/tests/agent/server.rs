@@ -173,8 +173,13 @@ impl Server {
     fn follow(&mut self, prefix: &'static str) -> RequestId {
         let min_index = self.agent.view().snapshot.index();
         let rows = Followed::Keys { prefix: prefix.into(), exact: false };
-        let query =
-            changes::Query { rows, after: Some(min_index), form: Form::List, may_lag: false };
+        let query = changes::Query {
+            rows,
+            after: Some(min_index),
+            form: Form::List,
+            may_lag: false,
+            withheld: Index(0),
+        };
         let read = Read { min_index, wait: Duration::from_secs(60), ..Read::new(query) };
         self.ask(Call::Read { read, seen: None })
     }

@@ -4,6 +4,7 @@ mod ageing;
 mod commands;
 mod ended;
 mod forbidden;
+mod old_values;
 mod secrets;
 
 use serde_json::{Value, json};

@@ -24,6 +24,9 @@
 //! the client gets the event `compacted` or, instead of a list, the status 410. It then lists the rows
 //! again, and continues from the index of that answer, as the stream does by itself. The same happens
 //! if the changes of one log entry exceed the limit for answers.
+//!
+//! Changes have rows that were deleted or overwritten since. So the same also happens instead of a change that is older
+//! than a few minutes, or than the permissions of the client.
 
 use std::slice;
 
@@ -31,6 +34,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::{Caller, Needs, Visibility};
 use tribune_base::id::Index;
+use tribune_base::time::{Duration, WallTime};
 use tribune_state::catalog::{self, NodeState};
 use tribune_state::change_log::{BeforeAfter, Change, ChangeLog};
 use tribune_state::{HealthInstance, Instance, Node, Reader, Snapshot, Topic, kv};
@@ -68,6 +72,8 @@ pub struct Query {
     /// Whether the server's state may be older than `after`. Otherwise, a greater index means that the
     /// cluster has lost the state which the client knows.
     pub may_lag: bool,
+    /// The client gets no change up to this index. Zero if it asks for none, so that clients share answers.
+    pub withheld: Index,
 }
 
 /// The rows that a client follows. Empty names and prefixes stand for all rows.
@@ -147,6 +153,9 @@ impl Evaluate for Query {
                     .incomplete(Error::Forgotten(format!("{exceeded}; list the rows again")), now);
             }
         }
+        if piece.first.is_some_and(|it| it <= self.withheld) {
+            return self.incomplete(Error::Compacted { after }, now);
+        }
         let index = if piece.is_full { piece.last } else { now };
         Ok(self.answer(piece, index, snapshot.index() < after))
     }
@@ -222,16 +231,57 @@ impl Query {
 }
 
 impl Read {
+    /// Keeps the changes from a client that are too old, or from before it got its permissions. Does nothing for
+    /// queries that show no old rows.
+    pub fn withhold_changes(
+        &mut self,
+        state: &Snapshot,
+        caller: &Caller,
+        now: impl FnOnce() -> WallTime,
+    ) {
+        let withheld = || {
+            let granted = caller.token.map(|it| state.granted_at(&it)).unwrap_or_default();
+            last_entry_before(state, now() - AGE_MAX).max(granted)
+        };
+        if let endpoint::Query::Changes(query) = &mut self.query {
+            let index = withheld();
+            query.withheld =
+                if query.after.is_some_and(|it| it < index) { index } else { Index(0) };
+        } else if let endpoint::Query::Ui(query) = &mut self.query
+            && let Some(change) = query.change_to_undo()
+        {
+            change.take_if(|it| *it <= withheld());
+        }
+    }
+
     /// Records that none of the changes up to `index` is for this client. They are not examined again, and
     /// clients that began at different indexes now have equal queries. Does nothing for other kinds of queries.
     pub fn skip_changes(&mut self, snapshot: &Snapshot, index: Index) {
         // A client from before a restore must learn that it has to list the rows again.
-        if let endpoint::Query::Changes(Query { after: Some(after), .. }) = &mut self.query
+        if let endpoint::Query::Changes(Query { after: Some(after), withheld, .. }) =
+            &mut self.query
             && (snapshot.restored_at()..index).contains(after)
         {
             (*after, self.min_index) = (index, index);
+            if *withheld <= index {
+                *withheld = Index(0);
+            }
         }
     }
+}
+
+/// The last log entry from before `time`, to within a second.
+fn last_entry_before(state: &Snapshot, time: WallTime) -> Index {
+    let (mut low, mut high) = (0, state.index().0);
+    while low < high {
+        let middle = high - (high - low) / 2;
+        if state.all().time_of(Index(middle)).is_none_or(|it| it < time) {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    Index(low)
 }
 
 impl Response {
@@ -405,6 +455,8 @@ struct Piece {
     form: Form,
     /// The position at which the list of the current event begins.
     start: usize,
+    /// The index of the first change that has a row for the client.
+    first: Option<Index>,
     /// The index of the last change.
     last: Index,
     /// The id of the last event.
@@ -422,6 +474,7 @@ impl Piece {
             json,
             form,
             start: 0,
+            first: None,
             last: after,
             last_id: None,
             is_full: false,
@@ -450,6 +503,7 @@ impl Piece {
     }
 
     fn add(&mut self, row: &dyn Render) {
+        self.first.get_or_insert(self.last);
         if self.len_max < self.json.len() {
             return;
         }
@@ -506,7 +560,7 @@ fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
     let is_stale = ask.freshness(false)?.consistency == Consistency::Stale;
     let after = Some(ask.waiting()?.0).filter(|it| *it != Index(0));
     let may_lag = is_stale || form == Form::MoreEvents;
-    Ok(match (ask.read(Query { rows, after, form, may_lag })?, form) {
+    Ok(match (ask.read(Query { rows, after, form, may_lag, withheld: Index(0) })?, form) {
         (Plan::Read(read), Form::FirstEvents) => Plan::Read(Read { min_index: Index(0), ..read }),
         // Any server may continue a stream, also while there is no leader.
         (Plan::Read(read), Form::MoreEvents) => {
@@ -562,6 +616,9 @@ fn instances(ask: &Ask<'_>, rows: Rows, field: &str) -> Result<Selection, Error>
 
 /// A stream waits for a topic of each.
 const SERVICES: Limit = Limit::fixed(128, "services");
+
+/// A client that has fallen further behind lists the rows again.
+const AGE_MAX: Duration = Duration::from_mins(5);
 
 /// The parameter with which a stream continues.
 const MORE: &str = "stream=more";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tribune_acl::{Caller, Permissions, Rules, Template};
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
-use tribune_base::id::Uuid;
+use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Digest;
 
 use super::compiled::Base;
@@ -44,14 +44,22 @@ impl Snapshot {
     pub fn token_version(&self, digest: &Digest) -> u64 {
         let rows = &self.acl.0;
         let Some(token) = rows.by_digest.get(digest) else { return 0 };
-        let holders =
-            || token.grants().into_iter().flat_map(|it| rows.roles_of(it)).chain([&**token]);
-        let links = holders().filter_map(Row::grants).flat_map(|it| &it.policies);
-        let sources = holders().chain(links.filter_map(|it| rows.get((Kind::Policy, it.id))));
-        let numbers = sources
+        let numbers = rows
+            .sources_of(token)
+            .flatten()
             .map(|it| it.modify.0)
             .chain([self.restored_at().0, rows.status.settings.default as u64]);
         numbers.fold(FNV1A_START, |hash, it| fnv1a_from(hash, &it.to_le_bytes()))
+    }
+
+    /// The index since which a token has had its permissions, at the latest.
+    pub fn granted_at(&self, digest: &Digest) -> Index {
+        let rows = &self.acl.0;
+        let Some(token) = rows.by_digest.get(digest) else { return self.index() };
+        // A deleted policy may have denied something.
+        let changes =
+            rows.sources_of(token).map(|it| it.map_or(rows.status.revised, |it| it.modify));
+        changes.max().unwrap_or_default()
     }
 
     /// Whether this is known to be a token for all datacenters.
@@ -90,6 +98,14 @@ impl Snapshot {
 }
 
 impl Rows {
+    /// The roles of a token, the token, and the policies of both. `None` stands for a deleted one.
+    fn sources_of<'a>(&'a self, token: &'a Row) -> impl Iterator<Item = Option<&'a Row>> {
+        let roles = token.grants().into_iter().flat_map(|it| &it.roles);
+        let holders = roles.map(|it| self.get((Kind::Role, it.id))).chain([Some(token)]);
+        let links = holders.clone().flatten().filter_map(Row::grants).flat_map(|it| &it.policies);
+        holders.chain(links.map(|it| self.get((Kind::Policy, it.id))))
+    }
+
     fn roles_of(&self, grants: &Grants) -> impl Iterator<Item = &Row> {
         grants.roles.iter().filter_map(|it| self.get((Kind::Role, it.id)))
     }

@@ -26,7 +26,7 @@ pub(super) struct KeysPage {
     /// A folder ends with a slash or is empty.
     key: Bytes,
     /// The index of the change that the user has just made.
-    changed: Option<Index>,
+    pub(super) changed: Option<Index>,
     list: List,
     view: View,
 }

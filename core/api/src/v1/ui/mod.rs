@@ -43,6 +43,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::Needs;
+use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
@@ -97,6 +98,13 @@ pub(crate) const STATUS: Endpoint = Get
 pub struct Query {
     place: Place,
     page: Page,
+}
+
+impl Query {
+    /// The index of the change whose old value the page has in a form.
+    pub(crate) const fn change_to_undo(&mut self) -> Option<&mut Option<Index>> {
+        if let Page::Keys(page) = &mut self.page { Some(&mut page.changed) } else { None }
+    }
 }
 
 /// The parameters of a page's frame.

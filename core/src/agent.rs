@@ -210,6 +210,7 @@ impl Agent {
             Input::Request { id, call, wait_max, order } => self.request(id, call, wait_max, order),
             Input::Cancel(id) => self.cancel(id),
             Input::Tolerated(text) => cx.tolerate(text),
+            Input::DnsUsed => cx.is_dns_used = true,
             Input::Packet { pool, from, packet } => {
                 membership.on_packet(now, pool, from, packet);
                 if server.is_none() {

@@ -54,6 +54,8 @@ pub(crate) struct Cx {
     pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
     tolerated: Tolerated,
+    /// Whether a client has asked this agent over DNS for a service or a node.
+    pub(crate) is_dns_used: bool,
     security: Security,
     /// The number of changes of `security`, of the settings of requests and of the wall clock.
     security_version: u64,
@@ -89,6 +91,7 @@ impl Cx {
             rng,
             pending: PendingRequests::default(),
             tolerated: Tolerated::default(),
+            is_dns_used: false,
         }
     }
 

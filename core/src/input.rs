@@ -38,6 +38,8 @@ pub enum Input {
     Cancel(RequestId),
     /// The permissive mode has permitted a request. The text says what its token lacks.
     Tolerated(String),
+    /// A client has asked this agent over DNS for a service or a node. The shell reports only the first question.
+    DnsUsed,
     /// The new answer of [`Render`](crate::Output::Render) equals the one that the clients have.
     Unchanged {
         /// The requests of the clients.

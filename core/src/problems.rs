@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use tribune_acl::{Access, Permissions, Resource};
+use tribune_acl::{Permissions, Resource};
 use tribune_api::acl::AgentToken;
 use tribune_api::diagnosis::Severity::Warning;
 use tribune_api::diagnosis::{self, Finding, PROBLEMS_TAG, REGISTRATION_REFUSED};
@@ -15,6 +15,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Member, Status};
 use tribune_local::LocalServices;
+use tribune_state::acl::ANONYMOUS_SECRET;
 
 use crate::client::tokens::Tokens;
 use crate::cx::{Cx, TRAVEL_MAX};
@@ -109,11 +110,18 @@ impl Problems {
     }
 }
 
-/// The tokens with which the agent acts in its own datacenter.
+/// The tokens with which the agent acts in its own datacenter. The substitute for a DNS token counts once DNS is used.
 pub(crate) fn own_tokens(cx: &Cx) -> impl Iterator<Item = (AgentToken, Digest)> {
     use AgentToken::{Agent, ConfigFile, Container, Default, Dns};
-    let purposes = cx.acl().is_on().then_some([Default, Agent, Dns, ConfigFile, Container]);
-    purposes.into_iter().flatten().filter_map(|it| Some((it, cx.acl().token(&[it])?.digest)))
+    let acl = cx.acl();
+    let digest = move |purpose| {
+        if purpose == Dns && cx.is_dns_used {
+            return Some(acl.dns_token().map_or_else(|| ANONYMOUS_SECRET.digest(), |it| it.digest));
+        }
+        acl.token(&[purpose]).map(|it| it.digest)
+    };
+    let purposes = acl.is_on().then_some([Default, Agent, Dns, ConfigFile, Container]);
+    purposes.into_iter().flatten().filter_map(move |it| Some((it, digest(it)?)))
 }
 
 /// What an agent knows about a token.
@@ -127,12 +135,9 @@ pub(crate) enum TokenStatus {
 fn flaw(purpose: AgentToken, status: TokenStatus) -> Option<&'static str> {
     match status {
         TokenStatus::Ended => Some("expired, or does not exist"),
-        // No client learns of this, because DNS answers a forbidden name like a missing one.
         TokenStatus::Valid(it) if purpose == AgentToken::Dns => {
-            let is_blind = [Resource::Service, Resource::Node]
-                .iter()
-                .any(|of| it.most(*of, b"") < Access::Read);
-            is_blind.then_some("lacks service:read or node:read")
+            let is_blind = it.reads_no(Resource::Service) || it.reads_no(Resource::Node);
+            is_blind.then_some("is not set, or lacks service:read or node:read")
         }
         TokenStatus::Valid(_) | TokenStatus::Unknown => None,
     }

@@ -194,6 +194,7 @@ impl Server {
             Input::Request { .. }
             | Input::Cancel(_)
             | Input::Tolerated(_)
+            | Input::DnsUsed
             | Input::Packet { .. }
             | Input::KeyringExecuted { .. }
             | Input::Response { .. }

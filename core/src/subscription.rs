@@ -199,6 +199,9 @@ pub struct Grant {
     /// When the token expires.
     #[n(1)]
     pub expires: Option<WallTime>,
+    /// True if the token may read no node, or for the view of a service no service. Absent otherwise.
+    #[n(2)]
+    pub reads_none: Option<bool>,
 }
 
 /// For how long views answer after a server has confirmed them. A revocation takes effect within a second.

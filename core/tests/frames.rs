@@ -167,7 +167,7 @@ fn deliveries() -> impl Iterator<Item = (&'static str, Delivery)> {
     let registration = Registration { node: "web".into(), services, ..Default::default() };
     let key = kv::Command::Set { key: "a".into(), value: "b".into(), flags: 0 };
     store.apply(Index(1), &vec![Command::from(registration), key.into()].into());
-    let grant = Grant { accessor: Some(Uuid(6)), expires: Some(WallTime(7)) };
+    let grant = Grant { accessor: Some(Uuid(6)), expires: Some(WallTime(7)), reads_none: None };
     let update = |it| Update::whole(store.view(), &it, usize::MAX).unwrap();
     let updates = Updates {
         cluster: Some(ClusterId(8)),

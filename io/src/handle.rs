@@ -159,8 +159,12 @@ impl AgentHandle {
 
     /// Reports a request that only the permissive mode permits.
     pub(crate) fn tolerate(&self, text: String) {
+        self.report(Input::Tolerated(text));
+    }
+
+    pub(crate) fn report(&self, input: Input) {
         // This fails only if the agent has stopped.
-        let _ = self.shared.messages.send(ToAgent::Report(Input::Tolerated(text)));
+        let _ = self.shared.messages.send(ToAgent::Report(input));
     }
 
     /// A lookup has found no instance of this service. At a server, unknown names must not displace the others.

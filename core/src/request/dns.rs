@@ -157,14 +157,14 @@ impl Attempt {
             let key = (self.token(view).map(|it| it.digest), subject);
             let terms = Terms { has_asked, max_stale: config.max_stale, shows_age: false };
             match views.find((view, now), &key, terms) {
-                Found::View(it, _) => Ok(it),
+                Found::View(it, grant) => Ok((it, grant)),
                 Found::Later => Err(Elsewhere::View(key.1)),
                 Found::Server => Err(Elsewhere::Server),
             }
         };
-        let local = match find(subject, self.confirmations != 0) {
+        let (local, grant) = match find(subject, self.confirmations != 0) {
             // The name may exist by now.
-            Ok(it) if it.rows.is_empty() && !it.is_amended && views.is_cut_off() => {
+            Ok((it, _)) if it.rows.is_empty() && !it.is_amended && views.is_cut_off() => {
                 return go_on(Elsewhere::Server);
             }
             Ok(it) => it,
@@ -174,7 +174,10 @@ impl Attempt {
         let mut answer = |rows_of: fn(&LocalView) -> &Excerpt| {
             let of_alias = |subject| {
                 let found = find(subject, CONFIRMATIONS_MAX <= self.confirmations);
-                found.map(|it| rows_of(it).state().clone()).map_err(|it| lacking.set(Some(it))).ok()
+                found
+                    .map(|it| rows_of(it.0).state().clone())
+                    .map_err(|it| lacking.set(Some(it)))
+                    .ok()
             };
             let rows = (rows_of(local).state().all(), &*view.coordinates);
             dns::answer_from_excerpts(question, rows, config, now_unix, rng, &of_alias)
@@ -187,7 +190,7 @@ impl Attempt {
             found = answer(|it| it.before_failures.as_deref().unwrap_or(&it.rows));
         }
         found.elsewhere = lacking.take().or(found.elsewhere);
-        found
+        dns::unless_forbidden(found, question, config, |_| grant.reads_none == Some(true))
     }
 
     /// The records of the client agent that has forwarded a question, after this server has answered it.
@@ -261,7 +264,8 @@ pub fn answer_for(
         answer(&strict);
         Some(strict.misses_rows(hidden.get()?, question.name))
     });
-    Step { answer: answer(caller), tolerated }
+    let reads_no = |it| caller.permissions.reads_no(it);
+    Step { answer: dns::unless_forbidden(answer(caller), question, config, reads_no), tolerated }
 }
 
 /// The answer if there is no [caller](Attempt::caller). With a leader, a [`confirmation`] may help.

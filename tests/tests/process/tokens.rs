@@ -2,6 +2,7 @@
 
 mod ageing;
 mod commands;
+mod dns;
 mod ended;
 mod forbidden;
 mod old_values;

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::net::IpAddr;
 
+use tribune_acl::Resource;
 use tribune_base::rng::Rng;
 use tribune_state::catalog::SERVERS_SERVICE;
 use tribune_state::excerpt::Subject;
@@ -163,6 +164,36 @@ pub fn unavailable(question: &Question<'_>, config: &Config) -> Answer {
             Answer { rcode: Rcode::ServFail, authoritative: true, ..Answer::default() }
         }
     }
+}
+
+/// Replaces the denial of a name by a failure, if the token may read no row of the kind that the name needs. Such a
+/// token cannot tell whether the name exists.
+pub fn unless_forbidden(
+    answer: Answer,
+    question: &Question<'_>,
+    config: &Config,
+    reads_no: impl Fn(Resource) -> bool,
+) -> Answer {
+    if answer.rcode != Rcode::NxDomain || answer.elsewhere.is_some() {
+        return answer;
+    }
+    let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
+    let is_forbidden = match name::parse(&name, config).map(|it| it.lookup) {
+        Ok(Lookup::Service { .. } | Lookup::Location { .. } | Lookup::Mesh(..)) => {
+            reads_no(Resource::Service) || reads_no(Resource::Node)
+        }
+        Ok(Lookup::Node(_)) => reads_no(Resource::Node),
+        // A prepared query may have a token of its own.
+        Ok(
+            Lookup::Apex
+            | Lookup::Inner
+            | Lookup::Address(_)
+            | Lookup::PreparedQuery(_)
+            | Lookup::Reverse(_),
+        )
+        | Err(_) => false,
+    };
+    if is_forbidden { unavailable(question, config) } else { answer }
 }
 
 /// Adds the records of a name in the zone. Returns whether the name exists.

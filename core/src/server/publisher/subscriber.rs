@@ -190,6 +190,9 @@ impl Views {
                     let grant = Grant {
                         accessor: caller.and_then(|it| it.accessor),
                         expires: token.and_then(|it| it.expires),
+                        reads_none: caller
+                            .filter(|it| reads_none(it, feeds.subject(view.feed)))
+                            .map(|_| true),
                     };
                     news.len += update.rows_len();
                     news.changed.push(Changed { id, update, grant });
@@ -206,6 +209,16 @@ impl Views {
     /// The number of views.
     pub(super) fn len(&self) -> usize {
         self.views.len()
+    }
+}
+
+/// Whether a caller may see no row like those of a service or a node.
+fn reads_none(caller: &Caller, subject: &Subject) -> bool {
+    let reads_no = |it| caller.permissions.reads_no(it);
+    match subject {
+        Subject::Service(_) => reads_no(Resource::Service) || reads_no(Resource::Node),
+        Subject::Node(_) => reads_no(Resource::Node),
+        Subject::Key(_) | Subject::Prefix(_) | Subject::Folder(_) => false,
     }
 }
 

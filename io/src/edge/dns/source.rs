@@ -1,12 +1,14 @@
 //! The data and the settings from which questions are answered.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use tribune_acl::Caller;
 use tribune_api::acl::Credential;
 use tribune_api::dns::{self, Config, Question, Rcode};
 use tribune_base::rng::Rng;
+use tribune_core::Input;
 use tribune_core::View;
 use tribune_core::request::dns::{Attempt, answer_for};
 use tribune_state::excerpt::Subject;
@@ -72,22 +74,20 @@ pub struct Catalog {
     settings: Settings,
     recursion: Option<Arc<Recursion>>,
     attempt: Attempt,
+    /// For the source of a listener: whether [`Input::DnsUsed`] was reported.
+    is_used: Option<Arc<AtomicBool>>,
 }
 
 impl Catalog {
     /// Returns the source of `agent`. Without `recursion`, questions about other zones are not answered.
-    pub const fn new(
-        agent: AgentHandle,
-        settings: Settings,
-        recursion: Option<Arc<Recursion>>,
-    ) -> Self {
-        Self { agent, settings, recursion, attempt: Attempt::FIRST }
+    pub fn new(agent: AgentHandle, settings: Settings, recursion: Option<Arc<Recursion>>) -> Self {
+        Self { agent, settings, recursion, attempt: Attempt::FIRST, is_used: Some(Arc::default()) }
     }
 
     /// Returns the source for one attempt of a question.
     pub(super) fn at(agent: &AgentHandle, config: Arc<Config>, attempt: Attempt) -> Arc<Self> {
         let settings = Settings(Arc::new(ArcSwap::new(config)));
-        Arc::new(Self { agent: agent.clone(), settings, recursion: None, attempt })
+        Arc::new(Self { agent: agent.clone(), settings, recursion: None, attempt, is_used: None })
     }
 }
 
@@ -106,6 +106,12 @@ impl Source for Catalog {
             && let dns::Source::Excerpt(Subject::Service(name)) = dns::source(question, config)
         {
             self.agent.on_missed(&view, name);
+        }
+        if let Some(is_used) = self.is_used.as_ref().filter(|it| !it.load(Ordering::Relaxed))
+            && let dns::Source::Excerpt(_) = dns::source(question, config)
+        {
+            is_used.store(true, Ordering::Relaxed);
+            self.agent.report(Input::DnsUsed);
         }
         if let Some(text) = step.tolerated {
             self.agent.tolerate(text);

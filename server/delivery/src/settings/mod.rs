@@ -225,7 +225,9 @@ fn level(top: &mut Block, kind: Kind) -> Result<Level, String> {
 
 fn report(top: &mut Block, mode: Mode) -> Taken<Address> {
     let id = top.text("report_id")?;
-    let Some(name) = top.text("report")? else { return Ok(None) };
+    let Some(name) = top.text("report")? else {
+        return id.map_or(Ok(None), |_| Err(top.error("report_id", "it needs -report")));
+    };
     if name.contains('/') {
         return Err(top.error("report", "expected a name without /"));
     }

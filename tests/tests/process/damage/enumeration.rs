@@ -1,6 +1,6 @@
 //! Each kind of damage to each file of a server that has a write of a bare majority.
 //!
-//! With `TRIBUNE_ALL_DAMAGE=1`, that takes about half an hour. Otherwise each kind of file gets some kinds of damage.
+//! With `TRIBUNE_ALL_DAMAGE=1`, that takes about a quarter of an hour. Otherwise each kind of file gets some kinds of damage.
 
 use tribune_tests::agent::scratch;
 use tribune_tests::child::clean_command;

@@ -350,7 +350,7 @@ impl Membership {
         let others =
             if call.pools == Pools::All { self.other_datacenters(&own) } else { Vec::new() };
         let wan = self.wan.as_mut().filter(|_| call.pools != Pools::Lan);
-        let lan = Some(&mut self.lan).filter(|_| call.pools != Pools::Wan);
+        let lan = (call.pools != Pools::Wan).then_some(&mut self.lan);
         let mut pools: Vec<_> = wan.into_iter().chain(lan).collect();
         if pools.is_empty() {
             return cx.reply(id, call.answer(&[]));

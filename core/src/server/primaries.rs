@@ -31,7 +31,7 @@ struct Claims<'a> {
 
 impl Primaries {
     pub(super) fn announce(&mut self, cx: &Cx, membership: &mut Membership, state: &Snapshot) {
-        let primary = cx.acl().primary.as_ref().unwrap_or(&cx.config().datacenter);
+        let primary = cx.acl().primary.as_ref().unwrap_or_else(|| &cx.config().datacenter);
         let sources = state.sources().map(|it| it.0);
         let former = sources.filter(|it| it.prefix.is_none() && it.datacenter != *primary);
         let former = former.take(FORMER_MAX).map(|it| it.datacenter.clone());

@@ -258,7 +258,7 @@ impl Delivery {
                     self.log_hint(Some(&outage.error));
                 }
                 None if self.outages.remove(place).is_some() => {
-                    Level::Warn.log("the agent answers again")
+                    Level::Warn.log("the agent answers again");
                 }
                 _ => {}
             }

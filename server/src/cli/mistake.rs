@@ -124,10 +124,10 @@ pub(super) fn explain(error: &clap::Error) -> String {
 /// Describes arguments that do not fit each other.
 fn explain_combination(error: &clap::Error) -> Option<String> {
     let names = |kind| {
-        let usages = match error.get(kind)? {
-            ContextValue::String(it) => std::slice::from_ref(it),
-            ContextValue::Strings(all) => all,
-            _ => return None,
+        let usages = match error.get(kind) {
+            Some(ContextValue::String(it)) => std::slice::from_ref(it),
+            Some(ContextValue::Strings(all)) => all,
+            Some(_) | None => return None,
         };
         Some(Vec::from_iter(usages.iter().map(|it| spelling(it))).join(" and "))
     };

@@ -48,7 +48,7 @@ fn held_lock(server: &Agent) -> [String; 2] {
 #[ignore = "use .ci/run processes"]
 fn only_queue_waits_for_a_lock_also_if_a_file_has_the_former_setting() {
     let all = Datacenter::start_with(Mode::Secure, |it| {
-        it.add_argument("-hcl=acquire_ignores_wait = false")
+        it.add_argument("-hcl=acquire_ignores_wait = false");
     });
     let server = &all.servers[all.leader()];
     for agent in all.agents() {

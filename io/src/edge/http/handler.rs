@@ -125,12 +125,14 @@ pub(super) fn handle(
     ResponseFuture { response, may_wait }
 }
 
-async fn is_exposed(request: &Request<'_>, api: &Api) -> bool {
+/// Refuses a browser that has reached this agent under a name which another site may own, if it would get anything.
+async fn admit_host(host: &str, request: &Request<'_>, api: &Api) -> Result<(), Error> {
     let exposure = Exposure::of(request, &api.agent.view(), api.agent.now());
-    match exposure {
+    let is_exposed = match exposure {
         Exposure::Known(is_exposed) => is_exposed,
         Exposure::Ask(call) => Exposure::of_reply(&api.agent.submit(*call).await),
-    }
+    };
+    if is_exposed { Err(Error::UnknownHost(host.to_owned())) } else { Ok(()) }
 }
 
 fn is_relayed(head: &Head, route: &Route, body_len: Option<u64>, api: &Api) -> bool {
@@ -222,10 +224,8 @@ async fn respond(
                 return Err(*error);
             }
             admission.admit_sender(&request, &sender)?;
-            if let Some(host) = admission.foreign_host(&sender).filter(|_| !client.has_tls)
-                && Box::pin(is_exposed(&request, api)).await
-            {
-                return Err(Error::UnknownHost(host.to_owned()));
+            if let Some(host) = admission.foreign_host(&sender).filter(|_| !client.has_tls) {
+                Box::pin(admit_host(host, &request, api)).await?;
             }
             admission.admit(&request)?;
             if let Payload::Backup(backup) = payload {

@@ -246,7 +246,7 @@ impl Proxy {
             }
         }
         if !wrong.is_empty() {
-            println!("{call}: {stable:#?}");
+            wrong.push(format!("{call}, without these options: {stable:?}"));
         }
         wrong
     }

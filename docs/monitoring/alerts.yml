@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: "A token of the agent {{ $labels.subject }} has ended."
       - alert: TribuneAgentProblem
-        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|log_incomplete|disk_damaged|disk_outdated|server_refused|recovery_refused|replica_votes|bootstrap_delayed|views_full|cache_unsaved"})
+        expr: max by (datacenter, kind, subject, severity) (consul_diagnose_finding{kind=~"client_problems|evicted|cluster_key|settings_differ|acl_permissive|tls_incomplete|log_incomplete|disk_damaged|disk_outdated|server_refused|recovery_refused|replica_votes|bootstrap_delayed|views_full|cache_unsaved"})
         for: 2m
         annotations:
           summary: "The diagnosis reports {{ $labels.kind }} for {{ or $labels.subject `several agents` }}."

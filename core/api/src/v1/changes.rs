@@ -270,9 +270,9 @@ impl Read {
     }
 }
 
-/// The last log entry from before `time`, to within a second.
+/// The last log entry from before `time`, to within a second. Zero: there is none, or no entry has a time.
 fn last_entry_before(state: &Snapshot, time: WallTime) -> Index {
-    let (mut low, mut high) = (0, state.index().0);
+    let (mut low, mut high) = (0, state.founded().map_or(0, |_| state.index().0));
     while low < high {
         let middle = high - (high - low) / 2;
         if state.all().time_of(Index(middle)).is_none_or(|it| it < time) {

@@ -89,8 +89,7 @@ fn each_endpoint_needs_exactly_its_permissions() {
 
 impl Case {
     fn check(&self) -> Result<(), String> {
-        let (mut world, ids) = example_cluster();
-        let target = ids.iter().fold(self.target.to_owned(), |it, (name, id)| it.replace(name, id));
+        let mut world = closed_server();
         let exact = world.token(&self.permissions.iter().map(rule).collect::<String>()).secret;
         // Each token, and whether it is sufficient. The last request has the default token.
         let mut tokens: Vec<_> =
@@ -101,6 +100,9 @@ impl Case {
             (ROOT.into(), true),
             (String::new(), true),
         ]);
+        // A token gets no changes from before its creation.
+        let ids = add_examples(&mut world);
+        let target = ids.iter().fold(self.target.to_owned(), |it, (name, id)| it.replace(name, id));
         for (n, (token, is_sufficient)) in tokens.iter().enumerate() {
             if n + 1 == tokens.len() {
                 world.configure(
@@ -159,13 +161,17 @@ fn all_but([resource, access, name]: &[&str; 3]) -> String {
         ])
 }
 
-/// A server with a row of each kind, and the ids that replace the placeholders in paths.
-fn example_cluster() -> (World, [(&'static str, String); 5]) {
+fn closed_server() -> World {
     let mut world = World::of(1);
     world.configure("n1", closed());
     while world.leader().is_none() {
         world.run(Duration::from_millis(1));
     }
+    world
+}
+
+/// Adds a row of each kind. Returns the ids that replace the placeholders in paths.
+fn add_examples(world: &mut World) -> [(&'static str, String); 5] {
     world.write(
         "n1",
         Command::Configure(vec![Rule { prefix: "app".into(), versions_max: 9, age_max: secs(99) }])
@@ -202,21 +208,19 @@ fn example_cluster() -> (World, [(&'static str, String); 5]) {
         "query",
         &json!({ "Name": "nearest", "Service": { "Service": "shop" } }),
     ));
-    (
-        world,
-        [
-            ("SESSION", session),
-            ("QUERY", query),
-            ("INTENTION", intention),
-            ("HASH", "a".repeat(64)),
-            ("ID", "00000000-0000-0000-0000-000000000002".into()),
-        ],
-    )
+    [
+        ("SESSION", session),
+        ("QUERY", query),
+        ("INTENTION", intention),
+        ("HASH", "a".repeat(64)),
+        ("ID", "00000000-0000-0000-0000-000000000002".into()),
+    ]
 }
 
 #[test]
 fn the_default_policy_decides_about_a_connection_without_an_intention() {
-    let (mut world, _) = example_cluster();
+    let mut world = closed_server();
+    add_examples(&mut world);
     for (source, is_allowed) in [("mail", true), ("shop", false)] {
         let target = format!("connect/intentions/check?source={source}&destination=mail");
         assert_eq!(world.manage(Method::Get, &target, &Value::Null)["Allowed"], is_allowed);

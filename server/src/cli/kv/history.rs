@@ -156,7 +156,9 @@ impl Rollback {
         {
             return Err(Failure::new("Error! The keys have just changed. Nothing was rolled back"));
         }
-        differences.iter().for_each(|it| self.values.print(it, terminal));
+        for difference in &differences {
+            self.values.print(difference, terminal);
+        }
         if !self.dry_run {
             terminal
                 .line(format!("Success! Rolled back. To undo this, roll back with -to={index}"));

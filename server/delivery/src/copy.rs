@@ -39,7 +39,7 @@ struct StoredPart {
     place: Place,
     index: u64,
     #[serde(default)]
-    founded: u64,
+    founded: Vec<(What, u64)>,
     answers: Vec<(What, String)>,
 }
 
@@ -75,7 +75,7 @@ impl CopyFile {
             StoredPart {
                 place: place.clone(),
                 index: part.index,
-                founded: part.founded.0,
+                founded: part.founded.iter().map(|(what, it)| (what.clone(), it.0)).collect(),
                 answers: answers.collect(),
             }
         };
@@ -123,7 +123,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Data, String> {
     }
     let mut parts = BTreeMap::new();
     for StoredPart { place, index, founded, answers } in stored.parts {
-        let mut part = Part { index, founded: WallTime(founded), ..Part::default() };
+        let founded = founded.into_iter().map(|(what, it)| (what, WallTime(it))).collect();
+        let mut part = Part { index, founded, ..Part::default() };
         for (what, text) in answers {
             part.answers
                 .insert(what.clone(), Answer::new(&what, &without_neighbours(&what, text)?)?);

@@ -25,8 +25,8 @@ pub(crate) struct Part {
     pub(crate) outage: Option<Outage>,
     /// The index at which the keys were first read as they are now.
     pub(crate) index: u64,
-    /// When the cluster was founded that the keys are from. Zero: the servers do not say.
-    pub(crate) founded: WallTime,
+    /// When the cluster was founded that has given each answer for keys or for a service, if its servers say that.
+    pub(crate) founded: BTreeMap<What, WallTime>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

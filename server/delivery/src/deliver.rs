@@ -76,8 +76,8 @@ pub(crate) struct Delivery {
     /// The last good copy with its age, until the cluster has answered for all sources.
     copy: Option<(Data, Duration)>,
     started: Instant,
-    /// The places whose outage is in the log, each with the errors that are there.
-    outages: BTreeMap<Place, BTreeSet<String>>,
+    /// The places whose outage is in the log.
+    outages: BTreeSet<Place>,
     uses_copy: bool,
     /// Whether systemd was told that all outputs exist.
     is_ready: bool,
@@ -129,7 +129,7 @@ impl Delivery {
             rendered: settings.outputs.iter().map(|_| Rendered::default()).collect(),
             has_new_sources: false,
             started: Instant::now(),
-            outages: BTreeMap::new(),
+            outages: BTreeSet::new(),
             uses_copy: false,
             is_ready: false,
             has_program: false,
@@ -247,19 +247,11 @@ impl Delivery {
     fn log_outages(&mut self, live: &Data) {
         for (place, part) in &live.0 {
             match &part.outage {
-                Some(outage)
-                    if self
-                        .outages
-                        .entry(place.clone())
-                        .or_default()
-                        .insert(outage.error.clone()) =>
-                {
+                Some(outage) if self.outages.insert(place.clone()) => {
                     Level::Warn.log(format!("no answer, trying again: {}", outage.error));
                     self.log_hint(Some(&outage.error));
                 }
-                None if self.outages.remove(place).is_some() => {
-                    Level::Warn.log("the agent answers again");
-                }
+                None if self.outages.remove(place) => Level::Warn.log("the agent answers again"),
                 _ => {}
             }
         }

@@ -54,25 +54,34 @@ pub(crate) const FIELDS: [(&str, &str); 5] =
 
 impl Service {
     /// Chooses the last usable instance. The chosen one stays while it is usable, or no other one is, because a change
-    /// restarts the program.
+    /// restarts the program. Only the first choice may be an instance that is not usable.
     fn choose(&self, data: &Data) -> Result<(), String> {
-        let Some(answer) = data.answer(&self.source) else { return Ok(()) };
-        let tag = self.tag.as_deref().unwrap_or_default();
-        let usable = instances::select(items(&answer.value), tag, self.statuses, &answer.kept);
-        let usable =
-            BTreeSet::from_iter(usable.iter().map(|it| [text(it, "Node"), text(it, "ID")]));
-        let mut rows: Vec<Value> =
-            serde_json::from_str(&answer.text).map_err(|it| it.to_string())?;
-        rows.retain(|it| usable.contains(&node_and_id(it)));
+        let mut chosen = self.chosen.borrow_mut();
+        let mut rows = self.rows(data, self.statuses)?;
+        if rows.is_empty() && chosen.is_none() {
+            rows = self.rows(data, &["any"])?;
+        }
         if rows.is_empty() {
             return data.confirm_empty(&self.source);
         }
-        let mut chosen = self.chosen.borrow_mut();
         let same = chosen
             .as_ref()
             .and_then(|old| rows.iter().find(|it| node_and_id(it) == node_and_id(old)));
         *chosen = same.or_else(|| rows.last()).cloned();
         Ok(())
+    }
+
+    /// The rows of its instances with these statuses.
+    fn rows(&self, data: &Data, statuses: &[&str]) -> Result<Vec<Value>, String> {
+        let Some(answer) = data.answer(&self.source) else { return Ok(Vec::new()) };
+        let tag = self.tag.as_deref().unwrap_or_default();
+        let wanted = instances::select(items(&answer.value), tag, statuses, &answer.kept);
+        let wanted =
+            BTreeSet::from_iter(wanted.iter().map(|it| [text(it, "Node"), text(it, "ID")]));
+        let mut rows: Vec<Value> =
+            serde_json::from_str(&answer.text).map_err(|it| it.to_string())?;
+        rows.retain(|it| wanted.contains(&node_and_id(it)));
+        Ok(rows)
     }
 
     /// The names and values for the chosen instance.
@@ -127,8 +136,7 @@ impl Variables {
         Rendering { result, used }
     }
 
-    /// Names the prefixes without keys, which may be misspelt, the keys whose names `-sanitize` destroys, and the
-    /// services that give no variables.
+    /// Names the prefixes without keys, which may be misspelt, and the keys whose names `-sanitize` destroys.
     pub(crate) fn warnings(&self, data: &Data) -> Vec<String> {
         let mut warnings = Vec::new();
         for Prefix { source, .. } in &self.prefixes {
@@ -144,15 +152,6 @@ impl Variables {
                 warnings.push(format!(
                     "-sanitize keeps only ASCII letters and digits, so {key:?} becomes {}. Rename such keys",
                     self.name(key)
-                ));
-            }
-        }
-        for Service { source, chosen, .. } in &self.services {
-            if chosen.borrow().is_none()
-                && data.answer(source).is_some_and(|it| !items(&it.value).is_empty())
-            {
-                warnings.push(format!(
-                    "{source} has no usable instance. To take a failing one, add |any to its query"
                 ));
             }
         }

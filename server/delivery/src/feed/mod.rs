@@ -16,7 +16,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
-use tribune_api::replication::SourceCluster;
 use tribune_base::backoff::Backoff;
 use tribune_base::time::WallTime;
 use tribune_client::ApiClient;
@@ -27,7 +26,8 @@ use crate::data::{Answer, Data, Outage, Part};
 use crate::log::Level;
 use crate::source::{Place, Source, What};
 use plan::{Plan, Stream, Uses};
-use read::{Failure, Keys, Reader};
+use read::{Failure, Reader};
+use rebuilt::{Delivered, Emptied, Read};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -82,7 +82,7 @@ impl Feed {
     pub(crate) fn inherit(&mut self, old: &Self) {
         self.earlier.0.extend(old.earlier.0.clone());
         let read = old.data.borrow().0.clone();
-        self.earlier.0.extend(read.into_iter().filter(|it| it.1.founded != WallTime(0)));
+        self.earlier.0.extend(read.into_iter().filter(|it| !it.1.answers.is_empty()));
     }
 
     /// Replaces the wanted sources.
@@ -119,7 +119,8 @@ impl Feed {
             options: self.options.clone(),
             shared: Rc::clone(&shared),
             part: Part::default(),
-            earlier: self.earlier.0.get(&place).cloned(),
+            earlier: self.earlier.0.get(&place).cloned().unwrap_or_default(),
+            held: BTreeSet::new(),
             streams: BTreeMap::new(),
             queries: BTreeMap::new(),
             has_met_leader: false,
@@ -137,8 +138,10 @@ struct Follower {
     options: Options,
     shared: Rc<Shared>,
     part: Part,
-    /// What was delivered before, until `part` has keys.
-    earlier: Option<Arc<Part>>,
+    /// What was delivered before this task began.
+    earlier: Arc<Part>,
+    /// The sources that keep their answers, because a rebuilt cluster has nothing for them.
+    held: BTreeSet<What>,
     streams: BTreeMap<(Stream, Uses), Task>,
     /// Blocking queries for the services whose answers [depend on keeping](Answer::depends_on_keeping).
     queries: BTreeMap<What, Task>,
@@ -207,6 +210,8 @@ impl Follower {
             self.part.answers.retain(|it, _| wanted.contains(it));
             self.reader.indexes.retain(|it, _| wanted.contains(it));
             self.part.refusals.retain(|it, _| wanted.contains(it));
+            self.part.founded.retain(|it, _| wanted.contains(it));
+            self.held.retain(|it| wanted.contains(it));
         }
         if !others.is_empty() || !self.queries.is_empty() {
             self.adjust_queries();
@@ -216,8 +221,15 @@ impl Follower {
 
     async fn read(&mut self, keys: &[What], others: &[(What, Option<u64>)]) -> Result<(), String> {
         self.reader.hiding.clear();
+        if !self.held.is_empty() {
+            self.reader.forget_cluster();
+        }
         if !keys.is_empty() {
-            let (index, answers) = self.read_keys(keys).await?;
+            let (mut index, mut answers) = self.reader.keys(keys).await?;
+            // The cache of a client agent does not say which cluster it is from.
+            if !self.emptied(&answers).is_empty() && self.reader.max_stale.take().is_some() {
+                (index, answers) = self.reader.keys(keys).await?;
+            }
             for (prefix, folder) in &self.reader.neighbours {
                 if self.warned.insert(prefix.clone()) {
                     Level::Warn.log(format!(
@@ -227,49 +239,69 @@ impl Follower {
             }
             // A key that was not read with these is from another state.
             self.part.answers.retain(|it, _| it.path().is_none() || keys.binary_search(it).is_ok());
-            for (what, answer) in answers {
-                if self.store(what, answer) {
-                    self.part.index = index;
-                }
+            if self.store_all(answers) {
+                self.part.index = index;
             }
         }
         for (what, changed_at) in others {
-            let answer = match self.reader.other(what, *changed_at).await {
-                Err(Failure::Outage(error)) => return Err(error),
-                Err(Failure::Refusal(error)) => Err(error),
-                Ok(text) => Ok(text),
-            };
-            self.store(what.clone(), answer);
+            let changed_at = changed_at.filter(|_| !self.held.contains(what));
+            let mut answer = self.read_other(what, changed_at).await?;
+            let may_be_cached = changed_at.is_some() || self.reader.max_stale.is_some();
+            if may_be_cached && !self.emptied(&answer).is_empty() {
+                self.reader.max_stale = None;
+                answer = self.read_other(what, None).await?;
+            }
+            self.store_all(answer);
         }
         Ok(())
     }
 
-    /// Another cluster that lacks the delivered keys counts as down, until it has restored a backup or has keys there.
-    async fn read_keys(&mut self, keys: &[What]) -> Result<(u64, Keys), String> {
-        let earlier = self.earlier.as_deref().unwrap_or(&self.part);
-        let (reader, is_known) = (&mut self.reader, earlier.founded != WallTime(0));
-        reader.cluster = SourceCluster { founded: earlier.founded, is_restored: false };
-        let mut read = reader.keys(keys).await?;
-        // The cache of a client agent does not say which cluster it is from.
-        if is_known
-            && rebuilt::emptied_folder(earlier, &read.1).is_some()
-            && reader.max_stale.take().is_some()
-        {
-            read = reader.keys(keys).await?;
+    async fn read_other(
+        &mut self,
+        what: &What,
+        changed_at: Option<u64>,
+    ) -> Result<Vec<Read>, String> {
+        let answer = match self.reader.other(what, changed_at).await {
+            Err(Failure::Outage(error)) => return Err(error),
+            Err(Failure::Refusal(error)) => Err(error),
+            Ok(text) => Ok(text),
+        };
+        Ok(vec![(what.clone(), answer)])
+    }
+
+    fn emptied(&self, reads: &[Read]) -> Vec<Emptied> {
+        Delivered([&self.part, &self.earlier]).emptied(reads)
+    }
+
+    /// Stores new answers. Those that a rebuilt cluster has emptied stay, until it has restored a backup or has rows there.
+    /// Returns whether one is new.
+    fn store_all(&mut self, reads: Vec<Read>) -> bool {
+        let (cluster, mut is_new) = (self.reader.cluster, false);
+        let mut staying = self.emptied(&reads);
+        staying.retain(|it| it.stays(cluster));
+        for (what, mut answer) in reads {
+            let mut founded = cluster.founded;
+            if let Some(old) = staying.iter().find(|it| it.what == what) {
+                (answer, founded) = (Ok(old.answer.text.to_string()), old.founded);
+                if self.held.insert(what.clone()) {
+                    let source = Source { place: self.place.clone(), what: what.clone() };
+                    Level::Warn.log(format!(
+                        "the servers have another cluster, founded {}, without {source}. The last answer stays until they \
+                         have a backup or data there. To go on without it, empty any -cache-dir and start this command again",
+                        cluster.founded
+                    ));
+                }
+            } else {
+                self.held.remove(&what);
+            }
+            if founded != WallTime(0)
+                && (what.path().is_some() || matches!(what, What::Health { .. }))
+            {
+                self.part.founded.insert(what.clone(), founded);
+            }
+            is_new |= self.store(what, answer);
         }
-        let SourceCluster { founded, is_restored } = reader.cluster;
-        if is_known
-            && founded != earlier.founded
-            && !is_restored
-            && let Some(folder) = rebuilt::emptied_folder(earlier, &read.1)
-        {
-            return Err(format!(
-                "the servers have another cluster, founded {founded}, without the keys in {folder:?}. Restore its \
-                 backup, or write them. To go on without them, delete the last good copy and start this command again"
-            ));
-        }
-        (self.part.founded, self.earlier) = (founded, None);
-        Ok(read)
+        is_new
     }
 
     /// Returns whether the answer is new.

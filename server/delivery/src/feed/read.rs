@@ -34,7 +34,7 @@ pub(crate) struct Reader {
     pub(super) hiding: BTreeSet<What>,
     /// The index of the last answer for each service.
     pub(super) indexes: BTreeMap<What, u64>,
-    /// The cluster from which it expects keys. It becomes the one that answers.
+    /// The cluster that has last answered for keys or instances.
     pub(super) cluster: SourceCluster,
     /// By prefix.
     known: BTreeMap<What, KnownKeys>,
@@ -76,11 +76,16 @@ impl Reader {
             neighbours: Vec::new(),
             hiding: BTreeSet::new(),
             indexes: BTreeMap::new(),
-            cluster: SourceCluster { founded: WallTime(0), is_restored: false },
+            cluster: UNKNOWN_CLUSTER,
             known: BTreeMap::new(),
             lacks_verb: false,
             absent_at: None,
         }
+    }
+
+    /// Lets the next answer say again which cluster it is from, and whether that has restored a backup.
+    pub(super) const fn forget_cluster(&mut self) {
+        self.cluster = UNKNOWN_CLUSTER;
     }
 
     /// Reads keys and prefixes from one state of the servers. Also returns its index.
@@ -203,7 +208,7 @@ impl Reader {
             json!({ "KV": { "Verb": verb, "Key": it.path() } })
         };
         let body = keys.iter().map(operation).collect::<Value>().to_string();
-        let reply = self.request_keys(&Method::PUT, "/v1/txn", &[], body.into()).await?;
+        let reply = self.request_of_cluster(&Method::PUT, "/v1/txn", &[], body.into()).await?;
         self.lacks_verb |=
             reply.status != 200 && String::from_utf8_lossy(&reply.body).contains("unknown KV verb");
         let index = reply.index.unwrap_or_default();
@@ -213,7 +218,8 @@ impl Reader {
     }
 
     async fn key(&mut self, key: &str, rows: &mut Rows) -> Result<u64, Failure> {
-        let reply = self.request_keys(&Method::GET, &kv::path(key), &[], Bytes::new()).await?;
+        let reply =
+            self.request_of_cluster(&Method::GET, &kv::path(key), &[], Bytes::new()).await?;
         let index = reply.index;
         if reply.status != 404 || index.is_none() {
             rows.add(reply.json::<Vec<Row>>()?);
@@ -223,7 +229,7 @@ impl Reader {
 
     async fn prefix(&mut self, prefix: &str, rows: &mut Rows) -> Result<u64, Failure> {
         let reply = self
-            .request_keys(&Method::GET, &kv::path(prefix), &[("recurse", "")], Bytes::new())
+            .request_of_cluster(&Method::GET, &kv::path(prefix), &[("recurse", "")], Bytes::new())
             .await?;
         let index = reply.index.unwrap_or_default();
         let mut hidden = self.api.hidden_in(&reply);
@@ -372,7 +378,7 @@ impl Reader {
         // `leader` overrides an agent's `discovery_max_stale`: an answer must be as new as the event that caused it.
         let mut query = Vec::from_iter(self.max_stale.is_none().then_some(("leader", "")));
         query.extend((!near.is_empty()).then_some(("near", near)));
-        Ok(self.get(path, &query).await?.ok()?)
+        Ok(self.request_of_cluster(&Method::GET, path, &query, Bytes::new()).await?.ok()?)
     }
 
     /// Reads from the agent's view, for which a server sends only the changes. `None`: no answer has reached `index` in time.
@@ -422,7 +428,7 @@ impl Reader {
     }
 
     /// Sends a request that only the expected cluster answers. If another one refuses it, that one is expected.
-    async fn request_keys(
+    async fn request_of_cluster(
         &mut self,
         method: &Method,
         path: &str,
@@ -457,6 +463,8 @@ impl Reader {
         Ok(reply.inspect_err(|_| self.absent_at = Some(Instant::now()))?)
     }
 }
+
+const UNKNOWN_CLUSTER: SourceCluster = SourceCluster { founded: WallTime(0), is_restored: false };
 
 /// An agent holds a request for seven seconds while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -16,13 +16,14 @@ fn a_program_keeps_its_instance_until_that_fails_and_another_one_is_usable() {
     };
     register("db1", "critical");
     register("db2", "critical");
-    for (query, want) in [("db", "no usable instance"), ("db|any", "id=db2")] {
+    let chosen = |query: &str| {
         place.write("env.hcl", format!(r#"service {{ query = "{query}" }}"#));
-        let (_, log) = place.run("env -once -config=env.hcl -sanitize env", &[]);
-        assert!(log.contains(want) && log.contains("db_id=") == (query != "db"), "{log}");
-    }
-
+        place.run("env -once -config=env.hcl -sanitize printenv db_id", &[]).1
+    };
+    assert_eq!(chosen("db"), "db2\n", "no instance is usable");
     register("db1", "passing");
+    assert_eq!([chosen("db"), chosen("db|any")], ["db1\n", "db2\n"]);
+
     place.write("env.hcl", r#"service { query = "db" }"#);
     let program = "echo $db_id >> starts; exec sleep 100";
     let _running = place.spawn("env -config=env.hcl -sanitize sh -c", &[program]);

@@ -73,7 +73,7 @@ fn a_rebuilt_cluster_changes_nothing_until_it_has_a_backup_or_keys() {
         command.expect("the servers have another cluster");
     }
     let (code, log) = place.run(once, &[]);
-    assert!(code == Some(0) && log.ends_with("ago\n1\n"), "{log}");
+    assert!(code == Some(0) && log.contains("another cluster") && log.ends_with("\n1\n"), "{log}");
     assert_eq!([place.read("starts"), place.read("out")], ["pool=1\n", "9 1 0"]);
     assert_eq!(place.run("snapshot restore before.snap", &[]).0, Some(0));
     place.expect("out", "none 1 0");
@@ -84,6 +84,31 @@ fn a_rebuilt_cluster_changes_nothing_until_it_has_a_backup_or_keys() {
     agent.call("DELETE", "/v1/kv/shop/pool", b"");
     place.expect("out", "none none 0");
     eventually("the program has no setting", || place.read("starts").ends_with("pool=\n"));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_service_keeps_its_instances_in_a_rebuilt_cluster_only_until_that_has_some() {
+    let mut agent = Agent::durable();
+    let place = Workplace::new(agent.http);
+    let register = |agent: &Agent, port: u16| {
+        agent.put("/v1/agent/service/register", format!(r#"{{"Name": "web", "Port": {port}}}"#))
+    };
+    agent.put("/v1/kv/app/a", "");
+    register(&agent, 1);
+    place.write("in", "{{ range service `web` }}{{ .Port }}{{ end }} {{ len (ls `app`) }}");
+    let running = place.spawn("template -template=in:out", &[]);
+    place.expect("out", "1 1");
+
+    agent.kill();
+    fs::remove_dir_all(agent.data()).unwrap();
+    agent.spawn();
+    running.expect(r#"without the service "web""#);
+    assert_eq!(place.read("out"), "1 1");
+    register(&agent, 2);
+    place.expect("out", "2 1");
+    agent.put("/v1/agent/service/deregister/web", "");
+    place.expect("out", " 1");
 }
 
 #[test]

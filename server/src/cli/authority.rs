@@ -280,8 +280,8 @@ fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {
     tokens.map_err(|error| format!("Error listing join tokens: {error}"))
 }
 
-const NEW_TOKEN: &str =
-    "It replaces the first management token: the new one is in management.token on each server.";
+const NEW_TOKEN: &str = "It replaces the first management token, unless that has outlived a rotation by 0.4.0: the new one is in \
+     management.token on each upgraded server.";
 
 const AFTER_EVICTION: &str = "The machine still knows these secrets:
   * its join token: see `tribune join-token list` and `delete`

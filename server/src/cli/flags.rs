@@ -97,7 +97,7 @@ impl Export {
         }
         if hides_some && !self.partial {
             return Err(format!(
-                "Error! The token may not read all of {folder}. To export only the other flags, add -partial"
+                "Error! The token may not read all of {folder}, or there is no token. To export only the visible flags, add -partial"
             )
             .into());
         }

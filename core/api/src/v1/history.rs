@@ -67,16 +67,18 @@ impl Read {
 pub struct Ambiguity(Vec<String>);
 
 impl Ambiguity {
-    /// Finds the neighbours if the prefix ends inside the name of a folder, or names a folder and matches other keys too.
+    /// Finds the neighbours if the prefix ends inside the name of a folder, or names a folder or a key and matches other
+    /// keys too.
     pub fn find<'a>(prefix: &str, keys: impl Iterator<Item = &'a str>) -> Option<Self> {
         if prefix.is_empty() || prefix.ends_with('/') {
             return None;
         }
-        let rests = keys.filter_map(|it| it.strip_prefix(prefix)?.split_inclusive('/').next());
-        let mut rests = BTreeSet::from_iter(rests);
-        let has_folder = rests.iter().any(|it| it.ends_with('/'));
-        rests.remove("/");
-        (has_folder && !rests.is_empty())
+        let rests = keys.filter_map(|it| it.strip_prefix(prefix));
+        let mut rests =
+            BTreeSet::from_iter(rests.map(|it| it.split_inclusive('/').next().unwrap_or_default()));
+        let has_name = rests.iter().any(|it| it.is_empty() || it.ends_with('/'));
+        rests.retain(|it| !["", "/"].contains(it));
+        (has_name && !rests.is_empty())
             .then(|| Self(rests.iter().map(|it| format!("{prefix}{it}")).collect()))
     }
 }

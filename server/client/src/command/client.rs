@@ -46,6 +46,9 @@ pub enum TargetError {
         /// The reason that the operating system gives.
         reason: String,
     },
+    /// Both flags name a token.
+    #[error("-token and -token-file do not fit each other: give only one")]
+    TwoTokens,
     /// The token file is empty.
     #[error("Error loading token file: {0} is empty")]
     TokenEmpty(String),
@@ -244,6 +247,9 @@ fn token(
     state: &ClientState,
 ) -> Result<Option<String>, TargetError> {
     if let Some(token) = &target.token {
+        if target.token_file.as_ref().is_some_and(|it| !it.is_empty()) {
+            return Err(TargetError::TwoTokens);
+        }
         return Ok(Some(token.clone()).filter(|it| !it.is_empty()));
     }
     let file = target.token_file.as_deref().or_else(|| terminal.env("CONSUL_HTTP_TOKEN_FILE"));

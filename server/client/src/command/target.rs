@@ -14,7 +14,7 @@ pub struct Target {
     #[arg(long, value_name = "value", help_heading = HEADING)]
     pub token: Option<String>,
     /// A file that contains the access token. [env: `CONSUL_HTTP_TOKEN_FILE`]
-    #[arg(long, value_name = "path", conflicts_with = "token", help_heading = HEADING)]
+    #[arg(long, value_name = "path", help_heading = HEADING)]
     pub token_file: Option<String>,
     /// The datacenter that answers the request. A command for one agent refuses any other than its own. [default: the agent's own]
     #[arg(long, value_name = "name", help_heading = HEADING)]

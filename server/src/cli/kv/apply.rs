@@ -78,7 +78,8 @@ impl Apply {
         client.api.shared.retain(|it| it.0 != "stale");
         let (stored, hides_some) = list(&client, &folder)?;
         let mut plan = self.rules.plan(&source, stored, &folder);
-        if hides_some && self.rules.prune {
+        // Without a token, that is only possible, and a prune deletes no hidden key.
+        if hides_some && self.rules.prune && client.api.token().is_some() {
             plan.errors
                 .push(format!("-prune needs all keys of {folder}, but the token hides some"));
         }

@@ -42,7 +42,8 @@ impl Export {
         let (pairs, hides_some) = list(&client, &prefix)?;
         if hides_some && !self.partial {
             return Err(Failure::new(
-                "Error! The token may not read all keys with this prefix. To export only the others, add -partial",
+                "Error! The token may not read all keys with this prefix, or there is no token. To export only what is \
+                 visible, add -partial",
             ));
         }
         if let Some(root) = &self.dir {

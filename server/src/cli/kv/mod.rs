@@ -18,7 +18,7 @@ mod verify;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 use tribune_client::blocking::block_on;
-use tribune_client::hidden::Listed;
+use tribune_client::hidden::{Hidden, Listed};
 
 use super::client::{Client, Reply, RequestError};
 use super::terminal::{Failure, Terminal};
@@ -111,12 +111,16 @@ fn list(client: &Client, prefix: &str) -> Result<(Vec<Pair>, bool), String> {
     listed.map_err(|error| format!("Error querying Consul agent: {error}"))
 }
 
-/// Whether the token hides some keys from `reply`, which has those with this prefix.
+/// Whether access control may hide some keys from `reply`, which has those with this prefix.
 pub(super) fn hides_some(
     client: &Client,
     prefix: &str,
     reply: &Reply,
 ) -> Result<bool, RequestError> {
+    // A request without a token is not told.
+    if reply.denies_by_default && client.api.hidden_in(reply) == Hidden::Perhaps {
+        return Ok(true);
+    }
     if !reply.is_filtered || reply.lists_nothing() {
         return Ok(reply.is_filtered);
     }

@@ -47,7 +47,8 @@ impl Put {
             let message = "Error! Missing -session (required with -acquire and -release)";
             return Err(Failure::new(message));
         }
-        if self.session.is_some() && !self.acquire && !self.release {
+        if self.session.as_ref().is_some_and(|it| !it.is_empty()) && !self.acquire && !self.release
+        {
             return Err(Failure::new("Cannot specify -session without -acquire or -release!"));
         }
         if self.modify_index.is_some() && !self.cas {

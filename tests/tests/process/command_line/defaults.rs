@@ -73,9 +73,10 @@ fn several_words_are_a_program_with_its_arguments_and_one_is_a_line() {
         run("", &[&format!("echo $((6 * 7)){end}")]).ends(code, "42");
         run("-shell", &["true", "&&", "echo", "$((6 * 7))", &end]).ends(code, "42");
         run("-shell=false", &["sh", "-c", &script, "sh", "&&"]).ends(code, "<&&>");
-        for operator in ["&&", "|", ">", "2>&1"] {
+        for operator in ["&&", "|", ">", "2>&1", ">log", "$HOME"] {
             run("", &["true", operator, "true"]).ends(1, "quote the whole command as one word");
         }
+        run("", &["A=1", "true"]).ends(1, "quote the whole command as one word");
     }
     desk.run("env -once -prefix=a/ true && true").ends(15, "Quote the whole command as one word");
 }
@@ -149,6 +150,29 @@ fn an_export_fails_if_the_token_hides_a_part() {
     run("kv export", "open/").ends(0, "open/a");
     run("kv export", "none/").ends(0, "[]");
     run("flags export", "-set=set").ends(0, "defaultVariant");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn an_export_without_a_token_does_not_count_as_complete() {
+    let mut agent = Agent::prepare(&[
+        "-dev",
+        r#"-hcl=acl { enabled = true, default_policy = "deny", tokens { initial_management = "root" } }"#,
+    ]);
+    agent.token = Some("root".to_owned());
+    agent.spawn();
+    agent.wait_until_ready();
+    let rules =
+        r#"-rules=key_prefix "app/" { policy = "read" } key "app/hidden" { policy = "deny" }"#;
+    agent.run(&["acl", "policy", "create", "-name=p", rules]);
+    agent.run(&["acl", "token", "update", "-id=anonymous", "-policy-name=p"]);
+    for key in ["app/a", "app/hidden"] {
+        agent.run(&["kv", "put", key, "1"]);
+    }
+    let place = Workplace::new(agent.http);
+    place.spawn("kv export app/", &[]).ends(1, "add -partial");
+    place.spawn("kv export -partial app/", &[]).ends(0, "app/a");
+    place.spawn("kv export -token=root -token-file= app/", &[]).ends(0, "app/hidden");
 }
 
 #[test]
@@ -240,12 +264,13 @@ fn a_condition_without_its_switch_is_refused() {
 #[ignore = "use .ci/run processes"]
 fn a_delete_refuses_a_prefix_with_two_meanings() {
     let desk = Desk::start(&[]);
-    desk.put("app/a apple/x db db/a tmp-1/a web.bak web/a x/db_a x/db_b", "");
+    desk.put("app/a apple/x db db/a tmp-1/a web.bak web/a x/db_a x/db_ab x/db_b", "");
     let all = desk.stored();
     for (prefix, neighbour) in [("app", "apple/"), ("web", "web.bak"), ("tmp-", "tmp-1/")] {
         let log = desk.run(&format!("kv delete -recurse {prefix}")).ends(1, neighbour);
         assert!(log.contains(&format!("write {prefix}/")) && log.contains("-partial"), "{log}");
     }
+    desk.run("kv delete -recurse x/db_a").ends(1, "x/db_ab");
     desk.run("kv delete -recurse").ends(1, "For all keys, write /");
     desk.run_with("kv delete -recurse", &[""]).ends(1, "For all keys, write /");
     assert_eq!(desk.stored(), all);

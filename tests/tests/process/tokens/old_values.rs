@@ -34,8 +34,8 @@ fn a_token_gets_no_change_from_before_its_permissions() {
 
     // The web interface offers to undo a change, with the old value in a form.
     let page = format!("/ui/dc1/kv/app/pw?done=saved&at={listed}");
-    assert!(!get(&page, &late).text().contains("hunter2"));
-    assert!(agent.get(&page).text().contains("hunter2"));
+    assert!(!get(&page, &late).text().contains("aHVudGVyMg=="));
+    assert!(agent.get(&page).text().contains("aHVudGVyMg=="));
 
     // A list of quiet keys has an index from before the token.
     agent.put("/v1/kv/app/pw", "newer");

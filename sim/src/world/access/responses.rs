@@ -10,7 +10,7 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::View;
 use tribune_core::subscription::{LEASE, LocalViews};
-use tribune_state::acl::ANONYMOUS;
+use tribune_state::acl::{ANONYMOUS, ANONYMOUS_SECRET};
 
 use super::request::{Action, Change, Request, Token, Verdict, user_at};
 use super::rules::Case;
@@ -106,6 +106,9 @@ impl Access {
         if verdict.as_ref().is_some_and(|it| request.verdicts_after_rebuild.contains(it)) {
             return self.checks.count(("AC-1", "answers of a rebuilt primary"));
         }
+        if self.has_withheld_changes(&request, response) {
+            return self.checks.count(("AC-1", "changes from before the permissions of a token"));
+        }
         // A change may conflict with another one, and DNS fails without a valid token.
         if self.is_calm && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {
             let kind = if self.switches_modes {
@@ -141,6 +144,20 @@ impl Access {
         } else if is_permitted && let Action::Manage(change) = &request.action {
             self.check_change(&request, change);
         }
+    }
+
+    /// Whether the response is `compacted` for changes that are older than the permissions of its token.
+    fn has_withheld_changes(&self, request: &Request, response: &Response) -> bool {
+        let Action::Changes(after) = request.action else { return false };
+        let log = &self.logs[request.datacenter];
+        let is_newer = |case: Case| {
+            let secret =
+                case.token.map_or_else(|| ANONYMOUS_SECRET.digest(), |it| it.secret().digest());
+            let state = log.state(case.rules_at);
+            state.token(&secret).is_some() && after < state.granted_at(&secret)
+        };
+        response.body.starts_with(b"event: compacted")
+            && log.since(after).flat_map(|it| self.cases(request, it)).any(is_newer)
     }
 
     fn is_at_client_agent(&self, request: &Request) -> bool {

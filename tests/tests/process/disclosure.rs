@@ -61,11 +61,13 @@ fn the_commands_say_that_no_token_has_an_accessor() {
         let output = all.client.cli(&["acl", "token", verb, &id]);
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
     };
-    let (is_success, warning) = run("delete", "SecretID");
-    assert!(is_success && warning.contains("nothing was deleted"), "{warning}");
+    let (is_success, error) = run("delete", "SecretID");
+    assert!(!is_success && error.contains("this is the secret of a token"), "{error}");
     let (_, hint) = run("read", "SecretID");
     assert!(hint.contains("No token has this accessor") && !hint.contains("mistyped"), "{hint}");
     assert_eq!(run("delete", "AccessorID"), (true, String::new()));
+    let (is_success, warning) = run("delete", "AccessorID");
+    assert!(is_success && warning.contains("nothing was deleted"), "{warning}");
 }
 
 #[test]

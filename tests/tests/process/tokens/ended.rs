@@ -83,7 +83,7 @@ fn each_diagnosis_names_a_refused_change_and_an_ended_token_of_a_client_agent() 
     client.run(&["acl", "set-agent-token", "dns", &new.secret]);
     expect_no_refusal(client);
     new.set_rules(client, "");
-    assert!(finding(server, "token_refused").contains("dns (lacks service:read"));
+    assert!(finding(server, "token_refused").contains("dns (is not set, or lacks service:read"));
 }
 
 #[test]

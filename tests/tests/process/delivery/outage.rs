@@ -81,6 +81,7 @@ fn a_rebuilt_cluster_changes_nothing_until_it_has_a_backup_or_keys() {
     rebuild(&mut agent);
     agent.put("/v1/kv/shop/pool", "2");
     place.expect("out", "none 2 0");
+    eventually("the program has the new setting", || place.read("starts").ends_with("pool=2\n"));
     agent.call("DELETE", "/v1/kv/shop/pool", b"");
     place.expect("out", "none none 0");
     eventually("the program has no setting", || place.read("starts").ends_with("pool=\n"));

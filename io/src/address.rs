@@ -14,8 +14,7 @@ pub async fn resolve(address: &str, port: u16) -> Result<Vec<SocketAddr>, Error>
     let address = with_port(address, port);
     let failed =
         |why: &dyn std::fmt::Display| Error::Join(format!("Failed to resolve {address}: {why}"));
-    let found = tokio::net::lookup_host(&address).await.map_err(|it| failed(&it))?;
-    let found: Vec<_> = found.collect();
+    let found = crate::resolver::resolve(&address).await.map_err(|it| failed(&it))?;
     if found.is_empty() { Err(failed(&"it has no address")) } else { Ok(found) }
 }
 

@@ -49,6 +49,7 @@ pub mod net;
 pub mod observe;
 pub mod platform;
 mod release;
+pub mod resolver;
 pub mod rpc;
 pub mod tail;
 mod throttle;

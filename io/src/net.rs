@@ -130,7 +130,7 @@ impl Net for TokioNet {
     }
 
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        tokio::net::lookup_host(address).await.map(Iterator::collect)
+        crate::resolver::resolve(address).await
     }
 
     async fn connect(&self, addr: SocketAddr) -> io::Result<(TcpStream, Peer)> {

@@ -414,13 +414,14 @@ fn unsafe_code_is_in_one_file() {
 
 /// The layers of `io` from the bottom, each with its modules. A module may import its own layer and those below.
 const IO_LAYERS: &[&str] = &[
-    "address",
     "clock",
     "entropy",
     "frame",
     "limit",
     "platform",
     "memory",
+    "resolver",
+    "address",
     "net",
     "release",
     "tail",

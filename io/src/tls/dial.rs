@@ -4,11 +4,12 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::net::{Peer, open};
+use crate::resolver::resolve_host;
 
 /// Why a connection failed, in the words of the original.
 #[derive(Debug, thiserror::Error)]
@@ -63,14 +64,14 @@ async fn first_open(
     }
 }
 
-/// Resolves `host:port`. An empty host is this machine.
+/// Resolves `host:port` to at least one address. An empty host is this machine.
 pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectError> {
     let (host, port) = split(address)?;
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
     }
-    let found = lookup_host((host, port)).await;
-    found.map(Iterator::collect).map_err(|_| ConnectError::Lookup(host.to_owned()))
+    let found = resolve_host(host, port).await.ok().filter(|it| !it.is_empty());
+    found.ok_or_else(|| ConnectError::Lookup(host.to_owned()))
 }
 
 /// Splits `host:port`. Any host may have brackets, and an IPv6 address needs them.

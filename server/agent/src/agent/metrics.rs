@@ -4,11 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
+use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{info, warn};
 use tribune_api::agent::{INTERVAL_SECS, statsd_lines};
 use tribune_io::handle::AgentHandle;
+use tribune_io::resolver::resolve;
 use tribune_io::tls::Connector;
 use tribune_io::{clock, observer};
 
@@ -51,7 +52,7 @@ async fn send(sink: &MetricsSink, lines: &[String]) -> io::Result<()> {
         return Ok(());
     }
     // Most sinks at `localhost` listen only for IPv4.
-    let to = lookup_host(&sink.address).await?.min_by_key(std::net::SocketAddr::is_ipv6);
+    let to = resolve(&sink.address).await?.into_iter().min_by_key(std::net::SocketAddr::is_ipv6);
     let to = to.ok_or(io::ErrorKind::NotFound)?;
     let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
     socket.connect(to).await?;

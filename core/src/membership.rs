@@ -58,6 +58,8 @@ pub(crate) struct Membership {
     told: BTreeMap<SocketAddr, bool>,
     /// Whether the configuration names such addresses, and no attempt to join them has ended.
     awaits_first_join: bool,
+    /// Whether the agent has begun to join some members before it knew those addresses.
+    has_joined_early: bool,
 }
 
 impl Membership {
@@ -72,6 +74,7 @@ impl Membership {
             keyring_requests: KeyringRequests::default(),
             told: BTreeMap::new(),
             awaits_first_join: false,
+            has_joined_early: false,
         }
     }
 
@@ -224,6 +227,11 @@ impl Membership {
         self.awaits_first_join
     }
 
+    /// Whether the agent has joined some members, while the other addresses may still lead to a cluster.
+    pub(crate) const fn has_joined_in_part(&self) -> bool {
+        self.awaits_first_join && self.has_joined_early
+    }
+
     /// Lists a node of this datacenter as a failed client agent.
     pub(crate) fn add_failed(&mut self, cx: &Cx, name: &str, id: NodeId, addr: SocketAddr) {
         let tags = [
@@ -250,6 +258,7 @@ impl Membership {
         id: RequestId,
         addrs: Vec<SocketAddr>,
     ) {
+        self.has_joined_early |= pool == PoolKind::Lan && self.told.is_empty() && !addrs.is_empty();
         match self.pool_mut(pool) {
             Some(pool) => pool.join(cx.now(), id, addrs),
             None => cx.fail(id, Error::NoWanPool),

@@ -1,8 +1,8 @@
 //! Joins gossip pools: executes the actions of a [`Joiner`].
 
-use std::future::pending;
 use std::net::SocketAddr;
 
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -22,6 +22,9 @@ pub enum Target {
     Provider(usize),
 }
 
+/// Takes the addresses that an attempt has found while others are still being looked up. They are joined at once.
+pub type Early = mpsc::UnboundedSender<Vec<SocketAddr>>;
+
 /// Joins a pool, and joins it again while members are missing. `addresses` returns what a source stands for
 /// now, and `on_ready` is called at [`Report::Ready`]. Returns the last error if the agent gives up.
 pub async fn stay_joined<F>(
@@ -33,7 +36,7 @@ pub async fn stay_joined<F>(
 where
     F: Future<Output = Result<Vec<SocketAddr>, String>> + Send + 'static,
 {
-    let addresses = |target| match target {
+    let addresses = |target, _| match target {
         Target::Source(source) => addresses(source),
         Target::Provider(_) => unreachable!("the joiner has no providers"),
     };
@@ -46,7 +49,7 @@ pub async fn stay_joined_with_providers<F>(
     pool: PoolKind,
     settings: Settings,
     providers: usize,
-    addresses: impl Fn(Target) -> F,
+    addresses: impl Fn(Target, Early) -> F,
     on_ready: impl Fn(),
 ) -> String
 where
@@ -56,8 +59,9 @@ where
     let now = || Instant::from_start(started.elapsed());
     let mut joiner = Joiner::new(settings, now()).with_providers(pool, providers);
     let mut attempts = JoinSet::new();
+    let (early, mut found_early) = mpsc::unbounded_channel();
     let attempt = |target| {
-        let (agent, addrs) = (agent.clone(), addresses(target));
+        let (agent, addrs) = (agent.clone(), addresses(target, early.clone()));
         async move { (target, join_target(&agent, pool, target, addrs.await).await) }
     };
     loop {
@@ -77,7 +81,10 @@ where
             biased;
             Some(Ok(ended)) = attempts.join_next() => ended,
             () = sleep(wait), if joiner.poll_timeout() != Instant::NEVER => continue,
-            else => pending().await,
+            Some(addrs) = found_early.recv() => {
+                attempts.spawn(join_early(agent.clone(), pool, addrs));
+                continue;
+            }
         };
         let report = match target {
             Target::Source(source) => joiner.on_joined(now(), source, result.is_ok()),
@@ -119,6 +126,17 @@ pub async fn join(
     addrs: Result<Vec<SocketAddr>, String>,
 ) -> Result<(), String> {
     join_target(agent, pool, Target::Source(Source::All), addrs).await.map_err(|it| it.to_string())
+}
+
+/// A part of `retry_join` does not show which cluster the agent is told to join. So these addresses are joined like stored
+/// ones, and the whole list follows. A success ends the start, like one of [`Source::Names`].
+async fn join_early(
+    agent: AgentHandle,
+    pool: PoolKind,
+    addrs: Vec<SocketAddr>,
+) -> (Target, Result<(), Failure>) {
+    let result = join_target(&agent, pool, Target::Source(Source::Stored), Ok(addrs)).await;
+    (Target::Source(Source::Names), result)
 }
 
 #[derive(Debug, thiserror::Error)]

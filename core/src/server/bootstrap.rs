@@ -20,7 +20,8 @@
 //!
 //! A server with a log delays a bootstrap, even if only gossip knows of it: it may have the last copy of the data. So
 //! does a silent address in `retry_join`, until client agents have had the time to tell of such a server. A single
-//! server needs no agreement, but waits in the same way: its cluster may have grown before it has lost its disk.
+//! server needs no agreement, but waits in the same way: its cluster may have grown before it has lost its disk. Servers
+//! that have met at a part of `retry_join` wait until they have tried the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -144,8 +145,9 @@ impl Bootstrap {
         let silent = membership.silent_told_address();
         let began = *self.began.get_or_insert(now);
         let is_untried = cx.config().bootstrap_expect == 1 && membership.awaits_first_join();
-        self.is_listening =
-            silent.is_some() && now < began + NEWS_MAX || is_untried && now < began + LOOKUP_MAX;
+        self.is_listening = silent.is_some() && now < began + NEWS_MAX
+            || is_untried && now < began + LOOKUP_MAX
+            || membership.has_joined_in_part() && now < began + SEARCH_MAX;
         let since = |name: &str| before.get(name).and_then(|it| it.1).unwrap_or(now);
         let servers =
             membership.lan().members().filter_map(|it| Some((it, ServerTags::of(it)?.fresh)));
@@ -388,6 +390,9 @@ const NEWS_MAX: Duration = Duration::from_secs(4);
 
 /// How long the addresses to join may take to be looked up and tried.
 const LOOKUP_MAX: Duration = Duration::from_secs(10);
+
+/// The same for servers that have met at the first addresses, while a name, a command or a provider is slow.
+const SEARCH_MAX: Duration = Duration::from_secs(60);
 
 /// How long a failed server with a log keeps others from bootstrapping a new cluster.
 const FAILED_MAX: Duration = Duration::from_secs(60);

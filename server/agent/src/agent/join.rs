@@ -1,17 +1,16 @@
 //! The addresses at which to join the gossip pools. [`tribune_core::join`] decides when.
 
-use std::net::SocketAddr;
-use std::process::Stdio;
+mod search;
 
-use tokio::process::Command;
-use tokio::time::timeout;
-use tracing::{info, warn};
+use std::net::SocketAddr;
+
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
 use tribune_io::handle::AgentHandle;
-use tribune_io::join::{Target, resolve, stay_joined_with_providers};
+use tribune_io::join::{Early, Target, stay_joined_with_providers};
 
+use self::search::Search;
 use super::rejoin::StoredMembers;
 use super::{Failed, settings, systemd};
 use crate::config::{Config, JoinSource};
@@ -59,23 +58,15 @@ impl Pool {
         std::iter::once(lan).chain(wan).collect()
     }
 
-    /// Returns the addresses that the configuration currently stands for.
-    pub(super) async fn addresses(&self) -> Vec<SocketAddr> {
-        let mut all = Vec::new();
-        for source in &self.retry {
-            match addresses(source, self.port).await {
-                Ok(found) => all.extend(found),
-                Err(error) => warn!("{error}"),
-            }
-        }
-        all
+    /// Begins to find the addresses that the configuration currently stands for.
+    pub(super) fn search(&self) -> Search {
+        Search::begin(self.retry.clone(), self.port)
     }
 
-    /// The same without commands and providers, which may be expensive.
+    /// Returns the first of them, without commands and providers, which may be expensive.
     pub(super) async fn named_addresses(&self) -> Vec<SocketAddr> {
-        let names: Vec<_> =
-            self.retry.iter().filter(|it| matches!(it, JoinSource::Address(_))).cloned().collect();
-        all_addresses(&names, self.port).await.unwrap_or_default()
+        let names = self.retry.iter().filter(|it| matches!(it, JoinSource::Address(_)));
+        Search::begin(names.cloned().collect(), self.port).next().await
     }
 
     /// Returns the pause after failure number `tries` of `retry_join`. `None` means to give up.
@@ -93,7 +84,7 @@ impl Pool {
             has_commands: !commands.is_empty(),
             retry: self.retry_policy,
         };
-        let addresses = |target| {
+        let addresses = |target, early: Early| {
             let sources = match target {
                 Target::Source(Source::Stored) => None,
                 Target::Source(Source::All) => Some(self.retry.clone()),
@@ -103,7 +94,9 @@ impl Pool {
             let (stored, port) = (self.stored.clone(), self.port);
             async move {
                 match sources {
-                    Some(sources) => all_addresses(&sources, port).await,
+                    Some(sources) => {
+                        Search::begin(sources, port).complete(|it| _ = early.send(it)).await
+                    }
                     None => Ok(stored.map(|it| it.read()).unwrap_or_default()),
                 }
             }
@@ -134,73 +127,6 @@ impl Pool {
     }
 }
 
-/// Returns the addresses that `sources` currently stand for, or their errors if there is none.
-async fn all_addresses(sources: &[JoinSource], port: u16) -> Result<Vec<SocketAddr>, String> {
-    let (mut addrs, mut errors) = (Vec::new(), Vec::new());
-    for source in sources {
-        match addresses(source, port).await {
-            Ok(found) => addrs.extend(found),
-            Err(error) => errors.push((source, error)),
-        }
-    }
-    if addrs.is_empty() {
-        return Err(errors.into_iter().map(|it| it.1).collect::<Vec<_>>().join("; "));
-    }
-    // The name of a stopped server may have no address, but a provider that fails needs attention.
-    let of_providers = errors.iter().filter(|it| matches!(it.0, JoinSource::Provider(_)));
-    of_providers.for_each(|it| warn!("{}", it.1));
-    Ok(addrs)
-}
-
-/// Returns the addresses that `source` currently stands for.
-async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, String> {
-    match source {
-        JoinSource::Address(address) => resolve(address, port).await.map_err(|it| it.to_string()),
-        JoinSource::Command(line) => of_command(line, port).await,
-        JoinSource::Provider(provider) => {
-            let found = Box::pin(provider.addresses()).await?;
-            info!(count = found.len(), first = ?&found[..found.len().min(10)], "{provider} has found addresses");
-            resolve_all(&found, port).await
-        }
-    }
-}
-
-async fn of_command(line: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-    // Arguments and variables may be credentials, which must not be in the log.
-    let program = line.split_whitespace().find(|it| !it.contains('=')).unwrap_or_default();
-    let failed = |why: &str| format!("exec={program}: {why}");
-    let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(line).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(COMMAND_MAX, command.output()).await;
-    let output = output.map_err(|_| failed(&format!("still running after {COMMAND_MAX:?}")))?;
-    let output = output.map_err(|error| failed(&error.to_string()))?;
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        return Err(failed(&format!("{}: {}", output.status, stderr.trim())));
-    }
-    let printed = String::from_utf8_lossy(&output.stdout);
-    match printed.split_whitespace().map(str::to_owned).collect::<Vec<_>>() {
-        all if all.is_empty() => Err(failed("the command printed no address")),
-        all => resolve_all(&all, port).await.map_err(|it| failed(&it)),
-    }
-}
-
-/// Returns the addresses of all names that have one, or else their errors.
-async fn resolve_all(names: &[String], port: u16) -> Result<Vec<SocketAddr>, String> {
-    let (mut found, mut errors) = (Vec::new(), Vec::new());
-    for name in names {
-        match resolve(name, port).await {
-            Ok(addrs) => found.extend(addrs),
-            Err(error) => errors.push(error.to_string()),
-        }
-    }
-    if found.is_empty() {
-        return Err(errors.join("; "));
-    }
-    errors.first().inspect(|it| warn!("{it}"));
-    Ok(found)
-}
-
 /// Joins the pools concurrently, and joins a pool again when its members are missing. Returns an error if
 /// no member of a pool could be joined at first.
 pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<(), Failed> {
@@ -209,27 +135,4 @@ pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<()
         None => Ok(()),
     };
     tokio::try_join!(one(pools.first()), one(pools.get(1))).map(drop)
-}
-
-/// The time limit for a command that prints addresses.
-const COMMAND_MAX: Duration = Duration::from_secs(30);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn the_addresses_to_join_are_read_from_the_output_of_a_command() {
-        let run = async |line: &str| addresses(&JoinSource::Command(line.to_owned()), 8_301).await;
-        let found = run("printf '10.0.0.1\\n10.0.0.2:9 ::1'").await.unwrap();
-        let want = ["10.0.0.1:8301", "10.0.0.2:9", "[::1]:8301"].map(|it| it.parse().unwrap());
-        assert_eq!(found, want);
-        let cases = [
-            ("true", "exec=true: the command printed no address"),
-            ("KEY=a echo no >&2; exit 3", "exec=echo: exit status: 3: no"),
-        ];
-        for (line, want) in cases {
-            assert_eq!(run(line).await, Err(want.to_owned()));
-        }
-    }
 }

@@ -1,6 +1,8 @@
 //! Asks the servers for certificates: the first one of an agent, and all later ones of a client agent.
 //! [`renewal`](tribune_core::security::renewal) decides when and where.
 
+use std::net::SocketAddr;
+
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -61,8 +63,25 @@ impl<'a> Courier<'a> {
         Instant::START + self.created.elapsed()
     }
 
+    /// Delivers the application that `apply` makes for the addresses in `retry_join`. Those that are found late follow if
+    /// no server has answered.
+    pub(super) async fn deliver_to_retry_join(
+        &self,
+        apply: impl Fn(Vec<SocketAddr>) -> Application,
+        previous: Option<&Identity>,
+    ) -> Result<(Identity, Grant), EnrollError> {
+        let mut search = Pool::all(self.config)[0].search();
+        loop {
+            let result = self.deliver(apply(search.next().await), previous).await;
+            if search.is_complete() || !matches!(result, Err(EnrollError::Unavailable(_))) {
+                search.warn(|_, _| true);
+                return result;
+            }
+        }
+    }
+
     /// Executes the steps of an application.
-    pub(super) async fn deliver(
+    async fn deliver(
         &self,
         mut application: Application,
         previous: Option<&Identity>,
@@ -159,14 +178,16 @@ impl Credentials {
         due: Due,
     ) -> Result<Identity, Failed> {
         let is_alone = due == Due::Alone;
-        let servers = match due {
-            Due::Pool(servers) => servers,
-            Due::Alone => standing.servers_after(Pool::all(&self.config)[0].addresses().await),
-        };
         let files = self.state().configured.rpc.1.clone();
         let courier = Courier::new(&self.config, self.node.clone(), files);
-        let application = courier.applicant.clone().renew(standing, servers);
-        let (identity, grant) = courier.deliver(application, Some(previous)).await?;
+        let apply = |servers| courier.applicant.clone().renew(standing, servers);
+        let (identity, grant) = match due {
+            Due::Pool(servers) => courier.deliver(apply(servers), Some(previous)).await?,
+            Due::Alone => {
+                let apply = |found| apply(standing.servers_after(found));
+                courier.deliver_to_retry_join(apply, Some(previous)).await?
+            }
+        };
         let issued = identity.material()?;
         self.update(|it| it.issued = issued)?;
         if is_alone {

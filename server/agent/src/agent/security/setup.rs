@@ -130,8 +130,8 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
         Courier::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
     let mut tries = 0;
     let (identity, grant) = loop {
-        let application = courier.applicant.clone().join(pool.addresses().await, courier.now());
-        let error = match courier.deliver(application, None).await {
+        let apply = |found| courier.applicant.clone().join(found, courier.now());
+        let error = match courier.deliver_to_retry_join(apply, None).await {
             Ok(joined) => break joined,
             Err(error) => error,
         };
@@ -170,11 +170,12 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
     if renews_at_start(certificate.expires, clock::wall()) {
         let files = config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?;
         let (courier, standing) = (Courier::new(config, node, files), identity.standing());
-        let servers = standing.servers_after(Pool::all(config)[0].addresses().await);
         let times = (certificate.expires, clock::wall());
-        let application = courier.applicant.clone().resume(&standing, servers, times);
+        let apply = |found| {
+            courier.applicant.clone().resume(&standing, standing.servers_after(found), times)
+        };
         // After a failure, the running agent tries again and logs the reason.
-        if let Ok((renewed, _)) = courier.deliver(application, Some(&identity)).await {
+        if let Ok((renewed, _)) = courier.deliver_to_retry_join(apply, Some(&identity)).await {
             _ = store.write_identity(&renewed);
         }
     }

@@ -500,7 +500,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             _ = messages.send(ToAgent::Report(Input::KeyringExecuted { pool, id, outcome }));
         };
         if on_disk {
-            self.edge.spawn_blocking(execute);
+            let agent = self.handle.clone();
+            self.edge
+                .spawn(async move { drop(agent.shared().edge.key_changes.spawn(execute).await) });
         } else {
             execute();
         }

@@ -55,7 +55,8 @@ pub(crate) async fn answer(
         AgentCall::Traffic(call) => survey::respond(agent, call, caller).await?,
         AgentCall::Host { pretty } => {
             let dir = agent.observer().lock().settings.data_dir.clone();
-            let host = spawn_blocking(move || machine::describe(dir.as_deref())).await;
+            let describe = move || machine::describe(dir.as_deref());
+            let host = agent.shared().edge.host_descriptions.spawn(describe).await.await;
             host_response(&host.map_err(|_| Error::ShuttingDown)?, *pretty)
         }
         AgentCall::Itself { runtime, .. } => {

@@ -20,7 +20,7 @@ use super::dns::settings::Settings;
 use super::fallback::{ChangeListener, Fallback};
 use super::login::verifier::Verifier;
 use super::shared_surveys::SharedSurveys;
-use crate::admission::{CostlyReads, MemoryBudget};
+use crate::admission::{BlockingShare, CostlyReads, MemoryBudget};
 use crate::affinity::AgentThread;
 use crate::backup::downloads::Downloads;
 use crate::clock::Clock;
@@ -36,6 +36,10 @@ pub(crate) struct EdgeState {
     pub(crate) http_reads: CostlyReads,
     pub(super) dns_reads: CostlyReads,
     pub(super) downloads: Downloads,
+    /// A restore holds its thread as long as its client takes to send the backup.
+    pub(super) restores: BlockingShare,
+    pub(super) host_descriptions: BlockingShare,
+    pub(crate) key_changes: BlockingShare,
     pub(super) gzip: Arc<Gzip>,
     pub(super) spare_requests: Mutex<SpareRequests>,
     /// A permit for each byte that writes without a client may take.
@@ -76,6 +80,9 @@ impl EdgeState {
             http_reads: CostlyReads::default(),
             dns_reads: CostlyReads::default(),
             downloads: Downloads::default(),
+            restores: BlockingShare::new(2),
+            host_descriptions: BlockingShare::new(1),
+            key_changes: BlockingShare::new(1),
             gzip: Gzip::new(budget.clone()),
             spare_requests: Mutex::default(),
             abandoned_writes: Semaphore::new(abandoned_len_max(budget.max())).into(),

@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 use tribune_api::agent::AgentCall;
@@ -123,15 +123,21 @@ impl Failed {
 
 fn start(config: Config, loader: ConfigLoader) -> Result<(), Failed> {
     let edge = runtime()?;
+    let ended = open_and_run(config, loader, &edge);
+    edge.shutdown_timeout(THREADS_END_MAX);
+    ended
+}
+
+fn open_and_run(config: Config, loader: ConfigLoader, edge: &Runtime) -> Result<(), Failed> {
     match config.data_dir.clone() {
         Some(dir) if !config.dev => {
             let open = if config.server { restore::open } else { restore::open_client };
             let found = open(&dir, &config)?;
-            run_agent(config, loader, found, FileStorage::new(&dir), &edge)
+            run_agent(config, loader, found, FileStorage::new(&dir), edge)
         }
         _ => {
             let found = Restored::empty(&config)?;
-            run_agent(config, loader, found, NoStorage::default(), &edge)
+            run_agent(config, loader, found, NoStorage::default(), edge)
         }
     }
 }
@@ -503,7 +509,8 @@ async fn wait_for_shutdown(
     joining: impl Future<Output = Result<(), Failed>>,
 ) -> Result<Shutdown, Failed> {
     let leave = reloader.leave();
-    let mut joining = pin!(joining);
+    let hangups = Notify::new();
+    let (mut joining, mut reloading) = (pin!(joining), pin!(reloader.serve(&hangups)));
     let mut joined = false;
     loop {
         tokio::select! {
@@ -519,8 +526,7 @@ async fn wait_for_shutdown(
                     Signal::Interrupt => !leave.skip_on_interrupt,
                     Signal::Terminate => leave.on_terminate,
                     Signal::Hangup => {
-                        // `reload` has logged the error.
-                        let _ = reloader.reload().await;
+                        hangups.notify_one();
                         continue;
                     }
                     Signal::Statistics => {
@@ -532,10 +538,7 @@ async fn wait_for_shutdown(
                 info!(signal = signal.name(), "{what}shutting down");
                 return Ok(if leave { Shutdown::Leave } else { Shutdown::Stop });
             }
-            request = reloader.next_request() => {
-                // The client may have disconnected.
-                let _ = request.send(reloader.reload().await);
-            }
+            never = &mut reloading => match never {},
             done = &mut joining, if !joined => {
                 done?;
                 joined = true;
@@ -557,6 +560,9 @@ const ANSWER_MAX: Duration = Duration::from_millis(300);
 
 /// The time for clients to receive their last responses.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+/// The time for the other threads to end. One that waits for a file or a name must not keep the process alive.
+const THREADS_END_MAX: Duration = Duration::from_secs(5);
 
 /// Reads a small file. Returns `None` if it does not exist.
 pub(crate) fn read_optional(path: &std::path::Path) -> io::Result<Option<String>> {

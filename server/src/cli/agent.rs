@@ -59,7 +59,7 @@ impl Agent {
         let config = self.read().map_err(|error| format!("==> {error}"))?;
         _ = terminal.out.flush();
         let command = self.clone();
-        Ok(crate::agent::run(config, Box::new(move || command.read())))
+        Ok(crate::agent::run(config, std::sync::Arc::new(move || command.read())))
     }
 
     /// Reads the configuration from all sources that the command line names.

@@ -22,6 +22,7 @@ use tribune_base::time::WallTime;
 use tribune_core::admission::BODY_TIMEOUT;
 use tribune_state::restore::with_right_age;
 
+use crate::admission::BlockingShare;
 use crate::backup::archive::{self, Meta};
 use crate::edge::api::Api;
 use crate::edge::exchange::answer;
@@ -43,7 +44,10 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
                 upload.on_response(answer.map_or_else(Response::from, Response::from))
             }
             UploadAction::Read => {
-                archive = archive.or_else(|| body.take().map(|it| read_archive(it, now)));
+                if let Some(body) = body.take() {
+                    archive =
+                        Some(read_archive(&api.agent.shared().edge.restores, body, now).await);
+                }
                 let Some((chunks, _)) = &mut archive else { unreachable!("the body is read once") };
                 match chunks.recv().await.unwrap_or(Err(Error::ShuttingDown)) {
                     Ok(Piece::Chunk(chunk)) => upload.on_read(Ok(Some(chunk))),
@@ -83,10 +87,14 @@ enum Piece {
 type Pieces = mpsc::Receiver<Result<Piece, Error>>;
 
 /// Reads the archive in a thread, until the receiver is dropped. The thread returns the rest of the body.
-fn read_archive(body: Incoming, now: WallTime) -> (Pieces, JoinHandle<(Option<Meta>, Incoming)>) {
+async fn read_archive(
+    threads: &BlockingShare,
+    body: Incoming,
+    now: WallTime,
+) -> (Pieces, JoinHandle<(Option<Meta>, Incoming)>) {
     let (sender, chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = threads.spawn(move || {
         let send = |meta: &Meta, chunk| {
             let chunk = with_right_age(chunk, parse_time(&meta.time).unwrap_or(now), now);
             Ok(sender.blocking_send(Ok(Piece::Chunk(chunk))).map_err(io::Error::other)?)
@@ -96,7 +104,7 @@ fn read_archive(body: Incoming, now: WallTime) -> (Pieces, JoinHandle<(Option<Me
         _ = sender.blocking_send(end.map_err(|it| Error::bad(it.to_string())));
         (meta.ok(), body.body)
     });
-    (chunks, reading)
+    (chunks, reading.await)
 }
 
 /// The body of a request, for a thread that may block.

@@ -1,6 +1,8 @@
 //! Reloads the configuration while the agent runs.
 
-use tokio::sync::{mpsc, oneshot};
+use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{error, info, warn};
 use tribune_api::{acl, dns};
 use tribune_base::time::Duration;
@@ -20,7 +22,7 @@ use crate::config::{BuildError, Config, Leave, WatchedFiles};
 use crate::log;
 
 /// Reads the configuration again from the same files and flags as at the start.
-pub(crate) type ConfigLoader = Box<dyn Fn() -> Result<Config, BuildError>>;
+pub(crate) type ConfigLoader = Arc<dyn Fn() -> Result<Config, BuildError> + Send + Sync>;
 
 /// The settings that can change while the agent runs, shared with the components that use them. Clones
 /// share the same state.
@@ -90,12 +92,16 @@ impl Reloader {
         Self { loader, started, newest, agent, live, watches, requests }
     }
 
-    /// Returns the next request for a reload from a client. Cancel safe.
-    pub(super) async fn next_request(&mut self) -> ReloadRequest {
-        match self.requests.recv().await {
-            Some(request) => request,
-            // No listener is left that could send a request.
-            None => std::future::pending().await,
+    /// Reloads at each request of a client, and at each notification of `hangups`.
+    pub(super) async fn serve(&mut self, hangups: &Notify) -> Infallible {
+        loop {
+            tokio::select! {
+                biased;
+                // `reload` has logged the error.
+                () = hangups.notified() => drop(self.reload().await),
+                // The client may have disconnected.
+                Some(request) = self.requests.recv() => drop(request.send(self.reload().await)),
+            }
         }
     }
 
@@ -110,7 +116,7 @@ impl Reloader {
     /// # Errors
     ///
     /// The new configuration is invalid, and no setting has changed.
-    pub(super) async fn reload(&mut self) -> Result<(), String> {
+    async fn reload(&mut self) -> Result<(), String> {
         info!("Reloading configuration...");
         let reloaded = self.read_and_apply().await;
         match &reloaded {
@@ -121,7 +127,10 @@ impl Reloader {
     }
 
     async fn read_and_apply(&mut self) -> Result<(), String> {
-        let config = (self.loader)().map_err(|it| it.to_string())?;
+        // The loader waits for files, and for the names of recursors.
+        let loader = Arc::clone(&self.loader);
+        let loaded = tokio::task::spawn_blocking(move || loader().map_err(|it| it.to_string()));
+        let config = loaded.await.map_err(|it| it.to_string())??;
         let (services, checks) = restore::definitions(&config).map_err(|it| it.to_string())?;
         let reload = Reload {
             services,

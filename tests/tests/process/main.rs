@@ -20,6 +20,7 @@ mod compat;
 mod containers;
 mod damage;
 mod delivery;
+mod dependencies;
 mod disclosure;
 mod dns;
 mod durability;

@@ -51,6 +51,7 @@ pub mod platform;
 mod release;
 pub mod resolver;
 pub mod rpc;
+mod shares;
 pub mod tail;
 mod throttle;
 pub mod tls;

@@ -22,6 +22,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use self::hosts::Hosts;
 use crate::memory;
+use crate::shares::{Shares, acquire};
 
 /// Returns the addresses of `host:port`.
 ///
@@ -99,9 +100,7 @@ struct Lookup {
 /// The threads for the names with one [`History`].
 struct Lane {
     threads: Arc<Semaphore>,
-    /// The share of each domain that has a lookup in progress.
-    domains: Mutex<BTreeMap<String, Weak<Semaphore>>>,
-    share: usize,
+    domains: Shares,
 }
 
 impl Resolver {
@@ -211,33 +210,14 @@ impl Resolver {
 
 impl Lane {
     fn new(threads: usize) -> Self {
-        Self {
-            threads: Arc::new(Semaphore::new(threads)),
-            domains: Mutex::default(),
-            share: threads * 3 / 4,
-        }
+        Self { threads: Arc::new(Semaphore::new(threads)), domains: Shares::new(threads * 3 / 4) }
     }
 
     /// Waits for a part of the share of the name's domain, and then for a thread.
     async fn acquire(&self, host: &str) -> [OwnedSemaphorePermit; 2] {
-        let share = self.share_of(host.split_once('.').map_or("", |it| it.1));
-        [acquire(&share).await, acquire(&self.threads).await]
+        let domain = host.split_once('.').map_or("", |it| it.1);
+        [self.domains.acquire(domain).await, acquire(&self.threads).await]
     }
-
-    fn share_of(&self, domain: &str) -> Arc<Semaphore> {
-        let mut domains = lock(&self.domains);
-        if let Some(share) = domains.get(domain).and_then(Weak::upgrade) {
-            return share;
-        }
-        domains.retain(|_, it| 0 < it.strong_count());
-        let share = Arc::new(Semaphore::new(self.share));
-        domains.insert(domain.to_owned(), Arc::downgrade(&share));
-        share
-    }
-}
-
-async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    Arc::clone(semaphore).acquire_owned().await.expect("no code closes the semaphore")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

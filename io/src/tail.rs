@@ -3,14 +3,19 @@
 use std::collections::VecDeque;
 use std::io::{self, PipeWriter};
 use std::os::fd::OwnedFd;
-use std::process::{ExitStatus, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
+use std::thread;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time;
 use tribune_base::time::Duration;
+
+use crate::shares::Shares;
 
 /// Returns a pipe: the reader for the agent, and the writer for the program. The program uses it
 /// for both stdout and stderr, so that the lines keep their order.
@@ -36,11 +41,15 @@ pub async fn run(
 ) -> io::Result<(Option<ExitStatus>, String)> {
     let (reader, writer) = pipe()?;
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-    let mut child = command.process_group(0).kill_on_drop(true).spawn()?;
-    // This closes the writers of this process. Otherwise the reader would never reach the end.
-    drop(command);
-    let (group, mut tail) = (Group(child.id()), Tail::new(output_max));
-    let status = time::timeout(timeout, tail.follow(&mut child, reader)).await.ok().transpose()?;
+    command.process_group(0);
+    let began = time::Instant::now();
+    let starting = spawn_with(command, |child| (Group(child.id()), child));
+    let Ok(started) = time::timeout(timeout, starting).await else {
+        return Ok((None, "the program has not started: its file system may hang".to_owned()));
+    };
+    let ((group, mut child), mut tail) = (started?, Tail::new(output_max));
+    let left = timeout.saturating_sub(began.elapsed());
+    let status = time::timeout(left, tail.follow(&mut child, reader)).await.ok().transpose()?;
     if status.is_some() {
         group.disarm();
     } else {
@@ -49,6 +58,45 @@ pub async fn run(
         _ = time::timeout(REAP_MAX, child.wait()).await;
     }
     Ok((status, tail.into_output()))
+}
+
+/// Runs a program without input, and returns all its output. Dropping the future kills it.
+///
+/// # Errors
+///
+/// The program cannot be started or awaited.
+pub async fn output(mut command: Command) -> io::Result<Output> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    spawn(command).await?.wait_with_output().await
+}
+
+/// Starts a program, which is killed when the future or its result is dropped.
+///
+/// # Errors
+///
+/// The program cannot be started.
+pub async fn spawn(command: Command) -> io::Result<Child> {
+    spawn_with(command, |child| child).await
+}
+
+/// The start blocks until the kernel has read the program, which on a network file system can take for ever. So it gets a
+/// thread of its own, and holds up only further starts of the same program.
+async fn spawn_with<T: Send + 'static>(
+    mut command: Command,
+    wrap: fn(Child) -> T,
+) -> io::Result<T> {
+    static STARTS: Shares = Shares::new(2);
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    let permit = STARTS.acquire(&program).await;
+    let (runtime, (sender, started)) = (Handle::current(), oneshot::channel());
+    thread::Builder::new().name("spawn".into()).stack_size(256 << 10).spawn(move || {
+        let _context = runtime.enter();
+        let child = command.kill_on_drop(true).spawn();
+        // This closes the writers of the command's pipes. Otherwise their readers would never reach the end.
+        drop((command, permit));
+        _ = sender.send(child.map(wrap));
+    })?;
+    started.await.map_err(io::Error::other)?
 }
 
 /// A process group. Dropping it kills all its processes, unless it was disarmed.

@@ -420,6 +420,7 @@ const IO_LAYERS: &[&str] = &[
     "limit",
     "platform",
     "memory",
+    "shares",
     "resolver",
     "address",
     "net",
@@ -594,6 +595,14 @@ fn outgoing_connections_are_opened_in_one_file() {
     let found: Vec<_> =
         files.filter(|it| fs::read_to_string(it).unwrap().contains(opens)).collect();
     assert_eq!(found, [root().join("io/src/net.rs")]);
+}
+
+/// Tokio would look them up in the blocking pool, where the disk then waits behind a silent name server.
+#[test]
+fn names_are_looked_up_by_the_resolver() {
+    let files = ["io/src", "server"].map(|it| files_below(&root().join(it), "rs")).concat();
+    let found = Vec::from_iter(files.iter().filter(|it| product_code(it).contains("lookup_host")));
+    assert!(found.is_empty(), "use `tribune_io::resolver`: {found:#?}");
 }
 
 /// The compiler finds missing system calls only when it checks for macOS, and missing files not even then.

@@ -1,17 +1,17 @@
 //! Runs the programs that a kubeconfig or a profile of AWS names for its credentials.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::timeout;
 use tribune_client::program::{Program, ending};
+use tribune_io::tail;
 
 /// Returns the JSON that the program prints. No error quotes that output.
 pub(crate) async fn run(program: &Program, variables: &[(&str, &str)]) -> Result<Value, String> {
     let mut command = program.command();
-    command.envs(variables.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(RUN_MAX, command.output()).await;
+    command.envs(variables.iter().copied());
+    let output = timeout(RUN_MAX, tail::output(command)).await;
     let output = output.map_err(|_| format!("it has not ended within {RUN_MAX:?}"))?;
     let output = output.map_err(|it| program.explain(&it))?;
     if !output.status.success() {

@@ -27,6 +27,27 @@ fn unrelated_work_goes_on_while_each_dependency_hangs_under_a_limit_of_memory() 
     hang_each(Some(512 << 20), 64);
 }
 
+/// `strace` delays each start of the program, as a network file system without its server would.
+#[test]
+#[ignore = "needs strace: use .ci/run processes"]
+fn a_program_that_cannot_be_read_holds_up_only_its_own_checks() {
+    let mut agent = Agent::prepare(&["-dev", "-enable-script-checks"]);
+    let program = agent.dir().join("remote");
+    fs::copy("/bin/true", &program).unwrap();
+    let delay = "--trace=execve --inject=execve:delay_enter=90s";
+    agent.use_strace(&format!("-P {} {delay}", program.display()));
+    agent.spawn();
+    agent.wait_until_ready();
+    time_out(&agent, "remote", 100, |_| json!({ "Args": [program] }));
+    register(&agent, "local", vec![json!({ "Args": ["true"] })], "30s");
+    eventually("the other script passes", || is_in_dns(&agent, "local"));
+    let threads = fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap().flatten();
+    let names = threads.flat_map(|it| fs::read_to_string(it.path().join("comm")));
+    assert!(names.filter(|it| it == "spawn\n").count() <= 4);
+    agent.signal("TERM");
+    assert_eq!(agent.wait(), Some(0));
+}
+
 /// Each dependency still hangs during the later steps, and during the shutdown.
 fn hang_each(memory: Option<u64>, threads_max: usize) {
     let (machine, mut agent) = (Machine::create(), prepare());
@@ -109,9 +130,7 @@ fn unrelated_work(agent: &Agent, step: &str, new_name: &str) {
     let mut checks = Vec::from(hosts.map(|it| json!({ "TCP": format!("{it}:{port}") })));
     checks.push(json!({ "Args": ["true"] }));
     register(agent, step, checks, "30s");
-    eventually(&format!("the service {step} is in DNS"), || {
-        answer_count(&agent.dns(&question(&format!("{step}.service.consul")))) == 1
-    });
+    eventually(&format!("the service {step} is in DNS"), || is_in_dns(agent, step));
     assert_eq!(agent.put(&format!("/v1/agent/service/deregister/{step}"), "").status, 200);
 
     assert_eq!(agent.put("/v1/kv/step", step).status, 200);
@@ -119,6 +138,10 @@ fn unrelated_work(agent: &Agent, step: &str, new_name: &str) {
     eventually(&format!("the watch reports {step}"), || {
         fs::read_to_string(agent.dir().join("steps")).is_ok_and(|it| it.contains(&value))
     });
+}
+
+fn is_in_dns(agent: &Agent, service: &str) -> bool {
+    answer_count(&agent.dns(&question(&format!("{service}.service.consul")))) == 1
 }
 
 /// Registers a service with `count` checks, and waits until each has timed out.

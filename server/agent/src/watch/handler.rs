@@ -83,14 +83,13 @@ impl Handler {
 
 async fn notify(program: &Program, change: &Change) -> (String, Result<(), HandlerError>) {
     let mut tail = tail::Tail::new(OUTPUT_MAX);
-    let started = tail::pipe().and_then(|(reader, writer)| {
+    let started = async {
+        let (reader, writer) = tail::pipe()?;
         let mut command = command_for(program, change.index);
-        command.stdout(writer.try_clone()?).stderr(writer).kill_on_drop(true);
-        // `command` owns the writing end of the pipe and is dropped here. Otherwise the reader would
-        // never reach the end.
-        Ok((reader, command.spawn()?))
-    });
-    let (reader, mut child) = match started {
+        command.stdout(writer.try_clone()?).stderr(writer);
+        io::Result::Ok((reader, tail::spawn(command).await?))
+    };
+    let (reader, mut child) = match started.await {
         Ok(started) => started,
         Err(error) => return (String::new(), Err(HandlerError::Start(program.explain(&error)))),
     };

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use tokio::net::{UdpSocket, lookup_host};
+use tokio::net::UdpSocket;
 use tokio::time::timeout;
+use tribune_io::resolver;
 
 use super::run::{BenchError, Run};
 
@@ -31,9 +32,12 @@ impl Resolver {
 
         let default = format!("{}:8600", http.rsplit_once(':').map_or(http, |it| it.0));
         let found =
-            lookup_host(flags.dns_addr.as_ref().unwrap_or(&default)).await.map_err(failed)?;
+            resolver::resolve(flags.dns_addr.as_ref().unwrap_or(&default)).await.map_err(failed)?;
         // `localhost` has both families, and agents listen on IPv4 by default.
-        let addr = found.min_by_key(|it| it.is_ipv6()).ok_or_else(|| failed("no such host"))?;
+        let addr = found
+            .into_iter()
+            .min_by_key(|it| it.is_ipv6())
+            .ok_or_else(|| failed("no such host"))?;
         let mut resolvers = Vec::new();
         for _ in 0..count {
             let socket = UdpSocket::bind(if addr.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })

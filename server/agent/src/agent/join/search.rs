@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::process::Stdio;
 
 use tokio::process::Command;
 use tokio::task::JoinSet;
@@ -10,6 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 use tribune_base::time::Duration;
 use tribune_io::join::resolve;
+use tribune_io::tail;
 
 use crate::config::JoinSource;
 
@@ -128,8 +128,8 @@ async fn ask(source: JoinSource, port: u16) -> Result<Found, String> {
 
 async fn printed_by(line: &str) -> Result<Vec<String>, String> {
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(line).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(COMMAND_MAX, command.output()).await;
+    command.arg("-c").arg(line);
+    let output = timeout(COMMAND_MAX, tail::output(command)).await;
     let output = output.map_err(|_| format!("still running after {COMMAND_MAX:?}"))?;
     let output = output.map_err(|error| error.to_string())?;
     if !output.status.success() {

@@ -55,7 +55,7 @@ pub(super) fn log_in(
 /// Takes the first address of the name that this machine has. If that is in use, the browser would reach the other program.
 async fn listen(address: &str) -> io::Result<TcpListener> {
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
-    for address in tokio::net::lookup_host(address).await? {
+    for address in tribune_io::resolver::resolve(address).await? {
         result = TcpListener::bind(address).await;
         if !result.as_ref().is_err_and(|it| it.kind() != io::ErrorKind::AddrInUse) {
             break;

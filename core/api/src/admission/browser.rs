@@ -27,8 +27,17 @@ pub struct Sender<'a> {
 }
 
 /// No registry gives out names in these domains.
-const PRIVATE_NAMES: [&str; 8] =
-    ["*.localhost", "*.internal", "*.local", "*.home.arpa", "*.test", "*.corp", "*.home", "*.lan"];
+const PRIVATE_NAMES: [&str; 9] = [
+    "*.localhost",
+    "*.internal",
+    "*.local",
+    "*.home.arpa",
+    "*.test",
+    "*.corp",
+    "*.home",
+    "*.lan",
+    "*.svc",
+];
 
 impl HttpAdmission {
     /// Checks that no page of another site has sent the request. A token is no excuse: without access control,

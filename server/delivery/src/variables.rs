@@ -1,7 +1,7 @@
 //! Turns the keys under some prefixes, and services, into the variables of a program.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -11,7 +11,7 @@ use crate::data::Data;
 use crate::naming;
 use crate::source::Source;
 use crate::template::instances;
-use crate::template::rows::{items, text};
+use crate::template::rows::{get, items, text};
 use crate::template::text::each_letter;
 use crate::template::value::to_bytes;
 use crate::template::{Environment, Hindrance, Rendering};
@@ -76,11 +76,17 @@ impl Service {
         let Some(answer) = data.answer(&self.source) else { return Ok(Vec::new()) };
         let tag = self.tag.as_deref().unwrap_or_default();
         let wanted = instances::select(items(&answer.value), tag, statuses, &answer.kept);
-        let wanted =
-            BTreeSet::from_iter(wanted.iter().map(|it| [text(it, "Node"), text(it, "ID")]));
+        let ports = BTreeMap::from_iter(
+            wanted.iter().map(|it| ([text(it, "Node"), text(it, "ID")], get(it, "Port").as_int())),
+        );
         let mut rows: Vec<Value> =
             serde_json::from_str(&answer.text).map_err(|it| it.to_string())?;
-        rows.retain(|it| wanted.contains(&node_and_id(it)));
+        rows.retain_mut(|row| {
+            let Some(port) = ports.get(&node_and_id(row)).copied() else { return false };
+            // The query may name another port than the default one.
+            row["Service"]["Port"] = port.into();
+            true
+        });
         Ok(rows)
     }
 

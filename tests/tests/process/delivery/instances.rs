@@ -24,6 +24,14 @@ fn a_program_keeps_its_instance_until_that_fails_and_another_one_is_usable() {
     register("db1", "passing");
     assert_eq!([chosen("db"), chosen("db|any")], ["db1\n", "db2\n"]);
 
+    let ports =
+        json!([{ "Name": "web", "Port": 80, "Default": true }, { "Name": "admin", "Port": 81 }]);
+    agent.put("/v1/agent/service/register", json!({ "Name": "api", "Ports": ports }).to_string());
+    for (query, port) in [("api", "80\n"), ("admin.port.api", "81\n")] {
+        place.write("env.hcl", format!(r#"service {{ query = "{query}" }}"#));
+        assert_eq!(place.run("env -once -config=env.hcl -sanitize printenv api_port", &[]).1, port);
+    }
+
     place.write("env.hcl", r#"service { query = "db" }"#);
     let program = "echo $db_id >> starts; exec sleep 100";
     let _running = place.spawn("env -config=env.hcl -sanitize sh -c", &[program]);

@@ -3,9 +3,12 @@
 pub(super) mod contender;
 pub(super) mod resource;
 
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
+use signal_hook::consts::SIGTERM;
+use signal_hook::low_level::emulate_default_handler;
 use tribune_base::duration;
 use tribune_client::blocking::block_on;
 
@@ -89,7 +92,17 @@ impl Lock {
             tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));
             let result = self.run_locked(&mut contender, &program, terminal).await;
             let left = contender.leave().await;
-            result.and(left).inspect(|()| self.trace(terminal, "Cleanup succeeded"))
+            let (cause, status) = result?;
+            let outcome = self.outcome(status, terminal);
+            left?;
+            self.trace(terminal, "Cleanup succeeded");
+            if matches!(cause, Cause::Interrupted)
+                && outcome.as_ref().is_err_and(|it| i32::from(it.code) == 128 + SIGTERM)
+            {
+                // A shell shows the same code, but systemd counts only the signal as a clean stop.
+                _ = emulate_default_handler(SIGTERM);
+            }
+            outcome
         })
     }
 
@@ -98,14 +111,14 @@ impl Lock {
         contender: &mut Contender,
         program: &Program,
         terminal: &mut Terminal<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(Cause, ExitStatus), Failure> {
         self.trace(terminal, "Attempting lock acquisition");
         let token =
             contender.acquire(self.timeout.or(self.try_for).filter(|it| !it.is_zero())).await?;
         self.trace(terminal, "Starting handler");
         let (cause, status) =
             contender.run(program, self.pass_stdin, token, self.monitor_retry).await?;
-        match cause {
+        match &cause {
             Cause::Finished => self.trace(terminal, "Child terminated, releasing lock"),
             Cause::Interrupted => self.trace(terminal, "Shutdown triggered, child terminated"),
             Cause::Lost(why) => {
@@ -116,6 +129,11 @@ impl Lock {
                 });
             }
         }
+        Ok((cause, status))
+    }
+
+    /// The result of this command if its program has ended so.
+    fn outcome(&self, status: ExitStatus, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         if status.success() {
             return Ok(());
         }

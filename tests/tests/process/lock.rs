@@ -1,6 +1,7 @@
 //! Tests of `tribune lock`, `tribune elect` and `tribune exec`.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, ChildStdout, Stdio};
 
 use tribune_tests::agent::{Agent, binary, eventually, signal};
@@ -115,6 +116,8 @@ fn a_semaphore_has_no_more_holders_than_its_limit() {
     check(&agent, "lock s true", 1, "does not match lock use");
     signal(&holders[0].child, "TERM");
     assert!(third.line().is_some());
+    // The job is not done, but systemd must not see a failed stop.
+    assert_eq!(holders[0].child.wait().unwrap().signal(), Some(15));
 }
 
 #[test]

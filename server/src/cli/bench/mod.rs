@@ -56,13 +56,13 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "int", default_value = "100")]
     watchers: NonZeroU16,
     /// The number of agents, for fleet.
-    #[arg(long, value_name = "int", default_value = "1000")]
+    #[arg(long, value_name = "int", default_value_t = AGENTS)]
     agents: NonZeroU16,
     /// The number of services, for fleet. The default is that of the agents.
     #[arg(long, value_name = "int")]
     services: Option<NonZeroU16>,
     /// The number of services that each agent subscribes to, for fleet.
-    #[arg(long, value_name = "int", default_value = "20")]
+    #[arg(long, value_name = "int", default_value_t = VIEWS)]
     views: NonZeroU16,
     /// For fleet: each agent has its cache confirmed each second, as one with steady lookups over HTTP does.
     #[arg(long)]
@@ -87,6 +87,9 @@ pub(crate) struct Bench {
     #[command(flatten)]
     target: Target,
 }
+
+const AGENTS: NonZeroU16 = NonZeroU16::new(1_000).unwrap();
+const VIEWS: NonZeroU16 = NonZeroU16::new(20).unwrap();
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -150,6 +153,10 @@ impl Bench {
         })
     }
 
+    fn has_options_of_fleet(&self) -> bool {
+        self.agents != AGENTS || self.views != VIEWS || self.services.is_some() || self.confirm
+    }
+
     /// Checks the arguments, and returns the selected workloads.
     fn validate(&self) -> Result<Vec<Workload>, String> {
         let problems = [
@@ -162,6 +169,10 @@ impl Bench {
                 "-value-size must be between 8 bytes and 64 MiB",
             ),
             (1_024 < self.threads.get(), "-threads must be at most 1024"),
+            (
+                self.has_options_of_fleet() && !self.workloads.iter().any(|it| it == "fleet"),
+                "-agents, -services, -views and -confirm need the workload fleet, which runs only if it is named",
+            ),
             (self.consistent && self.target.stale, "-consistent and -stale exclude each other"),
         ];
         if let Some((_, problem)) = problems.into_iter().find(|it| it.0) {

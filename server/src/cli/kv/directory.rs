@@ -208,7 +208,7 @@ impl Walk<'_> {
     fn refuse_secret(&mut self, name: &str, git_ignores: bool) {
         let why = if self.exclusions.includes(name) {
             return;
-        } else if git_ignores {
+        } else if git_ignores && !self.checkout.tracks(name) {
             "git ignores this file"
         } else if self.found.files.get(name).is_some_and(|it| PRIVATE_KEY.is_match(it)) {
             "this file has a private key"

@@ -327,6 +327,43 @@ fn an_apply_uploads_no_local_secret_unless_a_pattern_names_it() {
 }
 
 #[test]
+#[ignore = "needs git: use .ci/run processes"]
+fn an_apply_takes_a_committed_file_that_a_pattern_matches_and_knows_the_patterns_of_the_user() {
+    let desk = Desk::start(&[]);
+    desk.place.write("c/.gitignore", "*.conf\n");
+    desk.place.write("c/web/pool.conf", "1");
+    for line in ["init --quiet", "add --force web"] {
+        let mut git = tribune_tests::child::clean_command("git");
+        assert!(
+            git.args(line.split(' '))
+                .current_dir(desk.place.dir.join("c"))
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    desk.run("kv apply -prefix=a c/web").ends(0, "written");
+
+    desk.place.write("home/.config/git/ignore", "*.local\n");
+    desk.place.write("c/web/db.local", "hunter2");
+    desk.place.write("c/web/db.conf", "hunter2");
+    let mut apply = desk.place.command("kv apply -prefix=a c/web", &[]);
+    apply.env("HOME", desk.place.dir.join("home")).env_remove("XDG_CONFIG_HOME");
+    let log = desk.place.start(&mut apply).ends(1, "db.local: git ignores");
+    assert!(log.contains("db.conf: git ignores"), "{log}");
+    assert_eq!(desk.stored(), "a/pool.conf:1");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn bench_refuses_the_options_of_a_fleet_that_it_does_not_run() {
+    let desk = Desk::start(&[]);
+    for option in ["-agents=5", "-services=5", "-views=5", "-confirm"] {
+        desk.run(&format!("bench {option}")).ends(1, "need the workload fleet");
+    }
+}
+
+#[test]
 #[ignore = "use .ci/run processes"]
 fn an_apply_refuses_a_mass_deletion_an_empty_file_and_a_locked_key() {
     let desk = Desk::start(&[]);

@@ -1,9 +1,11 @@
 //! What the files of git say about a directory. A job's image may lack git itself.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 use tribune_client::text;
 
 /// The settings that apply in the folder that was last entered. All paths are absolute.
@@ -12,6 +14,9 @@ pub(super) struct Checkout {
     /// The patterns of each folder, the outermost first.
     ignored: Vec<Gitignore>,
     submodules: BTreeSet<PathBuf>,
+    root: PathBuf,
+    /// The files of the repository, by their paths below `root`.
+    tracked: OnceCell<BTreeSet<String>>,
 }
 
 impl Checkout {
@@ -24,7 +29,7 @@ impl Checkout {
             }
             above.push(parent);
         }
-        let mut checkout = Self::default();
+        let mut checkout = Self { root: root.to_owned(), ..Self::default() };
         for folder in above.into_iter().rev() {
             checkout.enter(folder);
         }
@@ -34,8 +39,10 @@ impl Checkout {
     /// Like git, this passes over a file or a line that it cannot read.
     pub(super) fn enter(&mut self, folder: &Path) {
         let mut patterns = GitignoreBuilder::new(folder);
-        for name in [".git/info/exclude", ".gitignore"] {
-            for line in text::read(folder.join(name)).unwrap_or_default().lines() {
+        let of_user = folder.join(".git").exists().then(gitconfig_excludes_path).flatten();
+        let files = [".git/info/exclude", ".gitignore"].map(|it| folder.join(it));
+        for file in of_user.into_iter().chain(files) {
+            for line in text::read(file).unwrap_or_default().lines() {
                 _ = patterns.add_line(None, line);
             }
         }
@@ -57,6 +64,20 @@ impl Checkout {
     pub(super) fn ignores(&self, path: &Path, is_folder: bool) -> bool {
         let mut matches = self.ignored.iter().rev().map(|it| it.matched(path, is_folder));
         matches.find(|it| !it.is_none()).is_some_and(|it| it.is_ignore())
+    }
+
+    /// Whether the repository has the file with this path below the root. Patterns do not apply to such a file. Only git
+    /// itself can tell.
+    pub(super) fn tracks(&self, name: &str) -> bool {
+        let list = || {
+            let mut git = Command::new("git");
+            // That setting would let the repository run a program.
+            git.args(["-c", "core.fsmonitor=", "ls-files", "-z", "--recurse-submodules"]);
+            let names =
+                git.current_dir(&self.root).output().map(|it| it.stdout).unwrap_or_default();
+            String::from_utf8_lossy(&names).split('\0').map(str::to_owned).collect()
+        };
+        self.tracked.get_or_init(list).contains(name)
     }
 
     pub(super) fn is_submodule(&self, folder: &Path) -> bool {

@@ -20,8 +20,9 @@ use tribune_base::time::WallTime;
 
 use self::index::Rows;
 pub use self::row::{
-    ANONYMOUS, ANONYMOUS_SECRET, AuthMethod, BindingRule, Body, Grants, Identity, Kind,
-    LOGIN_DESCRIPTION, Link, MANAGEMENT, Policy, READ_ONLY, Row, RowKey, StoredSecret, Token,
+    ANONYMOUS, ANONYMOUS_SECRET, AuthMethod, BindingRule, Body, Grants, INITIAL_MANAGEMENT,
+    Identity, Kind, LOGIN_DESCRIPTION, Link, MANAGEMENT, Policy, READ_ONLY, Row, RowKey,
+    StoredSecret, Token,
 };
 pub use self::watch::{Revision, Watch};
 pub(crate) use self::write::restore;

@@ -128,6 +128,27 @@ fn an_empty_backup_or_one_of_another_datacenter_replaces_data_only_with_force() 
     assert!(restore(&own, &["-only=query", &foreign]).1.contains("the prepared queries of dc1"));
 }
 
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_backup_of_another_cluster_needs_force_unless_this_one_has_succeeded_it() {
+    let old = Agent::dev();
+    old.put("/v1/kv/colour", "green");
+    let before = save(&old, "before");
+    // The times of entries have steps of a second.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let new = Agent::dev();
+    old.put("/v1/kv/colour", "red");
+    let beside = save(&old, "beside");
+    new.put("/v1/kv/colour", "blue");
+
+    let (is_done, refusal) = restore(&new, &[&beside]);
+    assert!(!is_done && refusal.contains("another cluster"), "{refusal}");
+    for (arguments, colour) in [(&[&*before][..], "green"), (&["-force", &beside], "red")] {
+        assert!(restore(&new, arguments).0);
+        assert_eq!(new.get("/v1/kv/colour?raw").text(), colour);
+    }
+}
+
 /// Saves a backup, and returns its path.
 fn save(agent: &Agent, name: &str) -> String {
     let file = agent.dir().join(name).display().to_string();

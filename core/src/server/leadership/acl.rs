@@ -14,7 +14,7 @@ use tribune_api::http::Response;
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_state::acl::{Body, Command, Grants, Row, Settings, Token};
+use tribune_state::acl::{Body, Command, Grants, INITIAL_MANAGEMENT, Row, Settings, Token};
 use tribune_state::{Entry, Snapshot};
 
 use super::LeaderContext;
@@ -65,11 +65,8 @@ impl AclDuties {
                 u128::from(leader.cx.rng.draw()) << 64 | u128::from(leader.cx.rng.draw()),
             );
             commands.push(
-                Command::Bootstrap(
-                    Row::new(accessor, "Initial Management Token", token).into(),
-                    Index(0),
-                )
-                .into(),
+                Command::Bootstrap(Row::new(accessor, INITIAL_MANAGEMENT, token).into(), Index(0))
+                    .into(),
             );
         }
         self.queue.push_back(commands.into());

@@ -369,6 +369,9 @@ pub const MANAGEMENT: Uuid = Uuid(1);
 /// The id of the policy that permits all reads.
 pub const READ_ONLY: Uuid = Uuid(2);
 
+/// The description of the management token that a new cluster gets, and of its successors.
+pub const INITIAL_MANAGEMENT: &str = "Initial Management Token";
+
 /// The accessor of the token for requests without one.
 pub const ANONYMOUS: Uuid = Uuid(2);
 

@@ -6,7 +6,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::WallTime;
 
 use super::{Command, Part, invalid, rows};
-use crate::acl::{self, ANONYMOUS, Kind, MANAGEMENT, Row};
+use crate::acl::{self, ANONYMOUS, INITIAL_MANAGEMENT, Kind, MANAGEMENT, Row};
 use crate::difference::pairs;
 use crate::entry::Entry;
 use crate::kv;
@@ -19,7 +19,7 @@ pub struct Guard {
     /// The datacenter of the backup. Empty: it is unknown.
     #[n(0)]
     pub origin: String,
-    /// Whether an empty backup, or one of another datacenter, may replace data.
+    /// Whether an empty backup, or one of another cluster, may replace data.
     #[n(1)]
     pub is_forced: bool,
     /// What becomes of the tokens that this cluster has deleted.
@@ -37,7 +37,7 @@ pub enum DeletedTokens {
     /// If there are any, the commit is refused with [`DELETED_TOKENS`] and their number.
     #[n(1)]
     Count,
-    /// They work again.
+    /// They work again, unless a rotation of the cluster key has ended them.
     #[n(2)]
     Restore,
 }
@@ -96,19 +96,14 @@ impl Entry {
         if !guard.is_forced {
             attempt.check(&guard.origin)?;
         }
-        let deleted = attempt.deleted_tokens();
-        if deleted.is_empty() {
-            return Ok(());
+        if guard.deleted_tokens == DeletedTokens::Count
+            && let count @ 1.. = attempt.revivable_count()
+        {
+            return Err(invalid(format!("{DELETED_TOKENS}{count}")));
         }
-        match guard.deleted_tokens {
-            DeletedTokens::Restore => {}
-            DeletedTokens::Count => {
-                return Err(invalid(format!("{DELETED_TOKENS}{}", deleted.len())));
-            }
-            DeletedTokens::LeaveOut => {
-                self.commands.push(attempt.removal(&deleted).into());
-                self.atomic = true;
-            }
+        if let Some(removal) = attempt.removal(guard.deleted_tokens) {
+            self.commands.push(removal.into());
+            self.atomic = true;
         }
         Ok(())
     }
@@ -119,7 +114,7 @@ impl<'a> Attempt<'a> {
     ///
     /// # Errors
     ///
-    /// It has no keys or is of another datacenter, and would replace data.
+    /// It has no keys or is of another cluster, and would replace data.
     pub fn check(&self, origin: &str) -> Result<(), Refusal> {
         const REMEDY: &str =
             "If you mean that, use `tribune snapshot restore -force`, or the parameter `force`";
@@ -132,12 +127,27 @@ impl<'a> Attempt<'a> {
                 "The backup is of the datacenter {origin}, and would replace the {rows} of {here}. {REMEDY}"
             )));
         }
+        if self.is_of_other_cluster()
+            && let Some(rows) = self.replaced_rows()
+        {
+            return Err(invalid(format!(
+                "The backup is of another cluster that has run beside this one, and would replace the {rows} here. {REMEDY}"
+            )));
+        }
         if self.lasting_keys(self.backup).next().is_none() && self.replaces_keys() {
             return Err(invalid(format!(
                 "The backup has no keys, so it would delete those of {here}. {REMEDY}"
             )));
         }
         Ok(())
+    }
+
+    /// Whether another cluster has changed since this one began. A cluster that this one replaces had ended before.
+    fn is_of_other_cluster(&self) -> bool {
+        let changed = self.backup.all().time_of(self.backup.index());
+        self.state
+            .founded()
+            .is_some_and(|it| Some(it) != self.backup.founded() && Some(it) < changed)
     }
 
     /// The first kind of rows that the restore would delete or overwrite, and that a new cluster does not have.
@@ -210,7 +220,7 @@ impl<'a> Attempt<'a> {
 
     /// The tokens of the backup that this cluster has deleted. A deletion leaves no trace of its row, so these are all
     /// that it lacks, if it has had the tokens of the backup.
-    pub fn deleted_tokens(&self) -> Vec<&'a Row> {
+    fn deleted_tokens(&self) -> Vec<&'a Row> {
         let (state, status) = (self.state, self.state.acl_status());
         let is_own = self.backup.leaders().any(|saved| state.leaders().any(|it| it == saved));
         let inherited = self.inherited_at();
@@ -226,6 +236,18 @@ impl<'a> Attempt<'a> {
         self.backup.all().acl_rows_of(Kind::Token).filter(is_deleted).collect()
     }
 
+    /// The number of tokens that only [`DeletedTokens::Restore`] brings back.
+    pub fn revivable_count(&self) -> usize {
+        self.deleted_tokens().into_iter().filter(|it| !self.is_of_former_key(it)).count()
+    }
+
+    /// Whether a token of the backup may follow from a cluster key that a rotation has replaced.
+    fn is_of_former_key(&self, token: &Row) -> bool {
+        let [own, saved] = [self.state, self.backup].map(|it| it.all().cluster_keys());
+        let Some((own, saved)) = own.zip(saved) else { return false };
+        token.description == INITIAL_MANAGEMENT && saved.ids.iter().any(|it| !own.ids.contains(it))
+    }
+
     /// Since when the tokens here descend from those of the backup's cluster, if they do. The anonymous token shows
     /// that: it has the time when the first of these clusters began. A secondary datacenter has that of its primary.
     fn inherited_at(&self) -> Option<Index> {
@@ -237,9 +259,14 @@ impl<'a> Attempt<'a> {
         is_related.then_some(first_restore.unwrap_or(own?.modify))
     }
 
-    /// The command that removes these tokens after the restore. Their successors with the same accessors stay. So does
-    /// the token of the caller, which may be the only one left that can manage the cluster.
-    pub(super) fn removal(&self, deleted: &[&Row]) -> acl::Command {
+    /// The command that removes the deleted tokens after the restore, if there are any. Their successors with the same
+    /// accessors stay. So does the token of the caller, which may be the only one left that can manage the cluster.
+    pub(super) fn removal(&self, choice: DeletedTokens) -> Option<acl::Command> {
+        let mut deleted = self.deleted_tokens();
+        deleted.retain(|it| choice != DeletedTokens::Restore || self.is_of_former_key(it));
+        if deleted.is_empty() {
+            return None;
+        }
         let removed: Vec<_> = deleted.iter().map(|it| it.key()).collect();
         let current = self.state.all();
         let caller =
@@ -248,6 +275,6 @@ impl<'a> Attempt<'a> {
             });
         let kept = removed.iter().filter_map(|it| current.acl_row(*it)).chain(caller);
         let kept = kept.cloned().collect();
-        acl::Command::Copy(removed, kept)
+        Some(acl::Command::Copy(removed, kept))
     }
 }

@@ -3,7 +3,7 @@
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
-use super::{Attempt, Part, rows, supplement};
+use super::{Attempt, DeletedTokens, Part, rows, supplement};
 use crate::catalog::fold;
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
@@ -27,11 +27,9 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
 }
 
 impl Attempt<'_> {
-    /// Like [`preview`], for a restore that leaves out the deleted tokens.
-    pub fn preview(&self) -> Vec<Difference> {
-        let deleted = self.deleted_tokens();
-        let removal = (!deleted.is_empty()).then(|| self.removal(&deleted));
-        preview_with(self.state, self.backup, self.parts, removal)
+    /// Like [`preview`], with this treatment of the deleted tokens.
+    pub fn preview(&self, deleted: DeletedTokens) -> Vec<Difference> {
+        preview_with(self.state, self.backup, self.parts, self.removal(deleted))
     }
 }
 

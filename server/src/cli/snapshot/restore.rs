@@ -15,7 +15,7 @@ use tribune_api::delivery::is_reserved;
 use tribune_api::history::parse_time;
 use tribune_api::snapshot::PATH;
 use tribune_client::blocking::block_on;
-use tribune_state::restore::{Attempt, Difference, Part, Request, preview};
+use tribune_state::restore::{Attempt, DeletedTokens, Difference, Part, Request};
 
 use super::{connect, download, load, open};
 use crate::cli::client::{Client, Reply};
@@ -31,10 +31,10 @@ pub(crate) struct Restore {
     /// List what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Replace the data of the cluster even if the backup has no keys, or is of another datacenter.
+    /// Replace the data of the cluster even if the backup has no keys, or is of another cluster.
     #[arg(long)]
     force: bool,
-    /// Also restore the tokens that this cluster has deleted. They work again.
+    /// Also restore the tokens that this cluster has deleted, except one that a rotation has ended. They work again.
     #[arg(long)]
     deleted_tokens: bool,
     #[command(flatten)]
@@ -93,10 +93,10 @@ impl Restore {
         };
         let attempt = Attempt { state: &state, backup: &backup, parts, request };
         if self.deleted_tokens {
-            show(&preview(&state, &backup, parts), terminal);
+            show(&attempt.preview(DeletedTokens::Restore), terminal);
         } else {
-            show(&attempt.preview(), terminal);
-            if let count @ 1.. = attempt.deleted_tokens().len() {
+            show(&attempt.preview(DeletedTokens::LeaveOut), terminal);
+            if let count @ 1.. = attempt.revivable_count() {
                 terminal.note(left_out(count));
             }
         }

@@ -55,8 +55,11 @@ fn after_a_rotation_nothing_works_that_follows_from_the_old_key() {
     assert_eq!(keyrings(&client), keys[..1]);
 
     // The backup lacks the new token.
-    assert!(founder.cli("snapshot restore", &[&backup]).starts_with("Restored snapshot"));
-    founder.wait_for(&second);
+    for arguments in [&[&*backup][..], &["-deleted-tokens", &backup]] {
+        assert_eq!(founder.cli("snapshot restore", arguments), "Restored snapshot\n");
+        assert_eq!(founder.server.put(&format!("/v1/kv/a?token={}", old.token), "").status, 403);
+        founder.wait_for(&second);
+    }
 }
 
 #[test]

@@ -95,6 +95,7 @@ pub use client::{fallback, saved_cache};
 pub use config::{Config, Encryption};
 pub use event::Event;
 pub use input::Input;
+pub use membership::server_tags::ORDERS_WRITES_TAG;
 pub use membership::{join, recovery};
 pub use message::ServerMessage;
 pub use output::Output;

@@ -112,4 +112,6 @@ pub(crate) const ABANDONED: &str = "abandoned";
 pub(crate) const SURVIVED_TAG: &str = "survived_at";
 pub(crate) const CONTESTED_TAG: &str = "contested";
 pub(crate) const LAGGING_TAG: &str = "lagging";
-pub(crate) const ORDERS_WRITES_TAG: &str = "write_order";
+
+/// Each server since the release 0.5.0 has this member tag.
+pub const ORDERS_WRITES_TAG: &str = "write_order";

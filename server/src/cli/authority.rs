@@ -2,8 +2,10 @@
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tribune_base::secret::Digest;
+use tribune_client::RequestError;
+use tribune_core::ORDERS_WRITES_TAG;
 use tribune_io::clock;
 use tribune_io::tls::enroll;
 
@@ -145,9 +147,16 @@ impl ClusterKey {
                 "The key cannot be rotated: other datacenters would not trust the new CA.",
             ));
         }
+        if keys.secure
+            && let Some(name) = server_of_earlier_release(&client).map_err(failed)?
+        {
+            return Err(Failure::new(format!(
+                "The key cannot be rotated yet: {name} has an earlier release, and would not get the new management token. Upgrade all servers first."
+            )));
+        }
         let of_chart =
             client.get("/v1/catalog/service/consul", &[("node-meta", "tribune-managed-by:helm")]);
-        if of_chart.and_then(Reply::json::<Vec<serde_json::Value>>).is_ok_and(|it| !it.is_empty()) {
+        if of_chart.and_then(Reply::json::<Vec<Value>>).is_ok_and(|it| !it.is_empty()) {
             return Err(Failure::new(
                 "The Helm chart manages this key. Rotate it with `helm upgrade --set rotation=trust`, as the guide for Kubernetes describes.",
             ));
@@ -162,6 +171,16 @@ impl ClusterKey {
         }
         Ok(())
     }
+}
+
+/// The name of a running server that does not replace what follows from a key.
+fn server_of_earlier_release(client: &Client) -> Result<Option<String>, RequestError> {
+    let members = client.get("/v1/agent/members", &[]).and_then(Reply::json::<Vec<Value>>)?;
+    let earlier = members.iter().find(|it| {
+        let is_alive = it["Status"] == 1;
+        is_alive && it["Tags"]["role"] == "consul" && it["Tags"][ORDERS_WRITES_TAG].is_null()
+    });
+    Ok(earlier.and_then(|it| it["Name"].as_str()).map(str::to_owned))
 }
 
 impl Show {
@@ -281,7 +300,7 @@ fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {
 }
 
 const NEW_TOKEN: &str = "It replaces the first management token, unless that has outlived a rotation by 0.4.0: the new one is in \
-     management.token on each upgraded server.";
+     management.token on each server.";
 
 const AFTER_EVICTION: &str = "The machine still knows these secrets:
   * its join token: see `tribune join-token list` and `delete`

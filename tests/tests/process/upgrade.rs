@@ -196,6 +196,22 @@ fn format_4_needs_all_servers_and_old_client_agents_use_it() {
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn a_rotation_needs_all_servers_upgraded() {
+    let mut all = start_old(Mode::Secure);
+    write_rows(&all.client, &ROWS);
+    for n in 0..3 {
+        let refusal = all.servers[0].command_of(binary(), &["cluster-key", "rotate"]).output();
+        let refusal = String::from_utf8(refusal.unwrap().stderr).unwrap();
+        assert!(refusal.contains("Upgrade all servers first"), "{refusal}");
+        replace(&mut all.servers[n], binary(), &[]);
+    }
+    eventually("the rotation begins", || {
+        all.servers[0].cli(&["cluster-key", "rotate"]).status.success()
+    });
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn format_5_needs_all_servers_and_until_then_their_times_stay_equal() {
     let (old, mut cluster) = (old_binary().unwrap(), Cluster { servers: Vec::new() });
     for _ in 0..3 {

@@ -738,6 +738,7 @@ impl Agent {
             orders_writes: cx.servers_order_writes(),
             started: cx.config().started,
             snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),
+            expired_changes: server.map(Server::expired_changes).unwrap_or_default(),
             logged: self.news.logged().cloned(),
             local_views: if server.is_some() { None } else { self.lookups.shown(cx) },
             freshness: server.map(Server::freshness).unwrap_or_default(),

@@ -241,7 +241,7 @@ impl<A: Answers> Arrival<'_, A> {
             Plan::Acl { .. } => Step::Done(Error::NoAcl.into()),
             Plan::Read(mut read) => {
                 read.set_now(|| Now { wall: view.wall(now), clock: view.snapshot.clock() });
-                read.withhold_changes(&view.snapshot, &caller, || view.wall(now));
+                read.withhold_changes(&view.snapshot, &caller, view.expired_changes);
                 let mut step = self::read(read, view, now, answers);
                 if let Step::Submit(Call::Read { read, .. }) = &mut step
                     && caller.token.is_some()

@@ -9,6 +9,7 @@
 mod anti_entropy;
 mod availability;
 pub mod bootstrap;
+mod change_expiry;
 pub mod comparison;
 pub(crate) mod consensus;
 mod contact;
@@ -61,6 +62,7 @@ use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{self, Call, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{Freshness, ViewVersion};
 use bootstrap::Bootstrap;
+use change_expiry::ChangeExpiry;
 use comparison::Comparisons;
 use consensus::Consensus;
 use contact::GossipContact;
@@ -83,6 +85,7 @@ use write::Writes;
 pub(crate) struct Server {
     consensus: Consensus,
     replica: Replica,
+    change_expiry: ChangeExpiry,
     reads: Reads,
     publisher: Publisher,
     token_watches: TokenWatches,
@@ -138,6 +141,7 @@ impl Server {
             comparisons: Comparisons::new(cx, files),
             consensus,
             replica: Replica::new(store, applied),
+            change_expiry: ChangeExpiry::default(),
             reads: Reads::new(cx.config()),
             publisher: Publisher::default(),
             token_watches: TokenWatches::default(),
@@ -270,6 +274,7 @@ impl Server {
                 self.contact.check(cx, membership, &self.consensus);
             }
             self.check_integrity(cx, membership, local);
+            self.change_expiry.advance(cx.now(), self.replica.view().index());
             self.is_review_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);
@@ -551,11 +556,17 @@ impl Server {
         self.replica.applied()
     }
 
+    /// [`View::expired_changes`](crate::View::expired_changes)
+    pub(crate) const fn expired_changes(&self) -> Index {
+        self.change_expiry.expired()
+    }
+
     /// The part of the version of a view that only a server has.
     pub(crate) fn version(&self) -> ViewVersion {
         let raft = self.consensus.raft();
         ViewVersion {
             applied: self.replica.applied(),
+            expired_changes: self.expired_changes(),
             term: raft.term(),
             leads: self.consensus.leads(),
             leader: raft.leader(),

@@ -35,6 +35,8 @@ pub struct View {
     pub started: WallTime,
     /// The replicated state.
     pub snapshot: Snapshot,
+    /// Clients get no changes up to this index, because of their age.
+    pub expired_changes: Index,
     /// The tokens and certificates at the end of the log with which this server has started, until it has applied
     /// that log. Its last entries may not be committed.
     pub logged: Option<Snapshot>,
@@ -73,6 +75,7 @@ pub struct Freshness {
 #[allow(missing_docs)] // The fields are those of `View`, `Freshness` and Raft.
 pub struct ViewVersion {
     pub applied: Index,
+    pub expired_changes: Index,
     pub term: Term,
     pub leads: bool,
     pub leader: Option<ServerId>,
@@ -146,6 +149,7 @@ impl View {
             orders_writes: true,
             started: WallTime::default(),
             snapshot: Snapshot::default(),
+            expired_changes: Index(0),
             logged: None,
             local_views: None,
             freshness: Freshness::default(),

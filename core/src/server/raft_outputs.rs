@@ -140,6 +140,9 @@ impl Server {
                 Payload::Empty => has_new_term = true,
             }
             self.comparisons.on_applied(&self.replica);
+            if entry.id.index <= self.first_last.index {
+                self.change_expiry.on_replayed(self.replica.view(), cx.wall());
+            }
         }
         if let Some(revision) = self.replica.take_revision() {
             self.recheck_permissions(cx, &revision);

@@ -34,7 +34,6 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::{Caller, Needs, Visibility};
 use tribune_base::id::Index;
-use tribune_base::time::{Duration, WallTime};
 use tribune_state::catalog::{self, NodeState};
 use tribune_state::change_log::{BeforeAfter, Change, ChangeLog};
 use tribune_state::{HealthInstance, Instance, Node, Reader, Snapshot, Topic, kv};
@@ -231,18 +230,10 @@ impl Query {
 }
 
 impl Read {
-    /// Keeps the changes from a client that are too old, or from before it got its permissions. Does nothing for
-    /// queries that show no old rows.
-    pub fn withhold_changes(
-        &mut self,
-        state: &Snapshot,
-        caller: &Caller,
-        now: impl FnOnce() -> WallTime,
-    ) {
-        let withheld = || {
-            let granted = caller.token.map(|it| state.granted_at(&it)).unwrap_or_default();
-            last_entry_before(state, now() - AGE_MAX).max(granted)
-        };
+    /// Keeps the changes from a client that are `expired` or earlier, or from before it got its permissions. Does
+    /// nothing for queries that show no old rows.
+    pub fn withhold_changes(&mut self, state: &Snapshot, caller: &Caller, expired: Index) {
+        let withheld = || caller.token.map_or(expired, |it| state.granted_at(&it).max(expired));
         if let endpoint::Query::Changes(query) = &mut self.query {
             let index = withheld();
             query.withheld =
@@ -268,20 +259,6 @@ impl Read {
             }
         }
     }
-}
-
-/// The last log entry from before `time`, to within a second. Zero: there is none, or no entry has a time.
-fn last_entry_before(state: &Snapshot, time: WallTime) -> Index {
-    let (mut low, mut high) = (0, state.founded().map_or(0, |_| state.index().0));
-    while low < high {
-        let middle = high - (high - low) / 2;
-        if state.all().time_of(Index(middle)).is_none_or(|it| it < time) {
-            low = middle;
-        } else {
-            high = middle - 1;
-        }
-    }
-    Index(low)
 }
 
 impl Response {
@@ -616,9 +593,6 @@ fn instances(ask: &Ask<'_>, rows: Rows, field: &str) -> Result<Selection, Error>
 
 /// A stream waits for a topic of each.
 const SERVICES: Limit = Limit::fixed(128, "services");
-
-/// A client that has fallen further behind lists the rows again.
-const AGE_MAX: Duration = Duration::from_mins(5);
 
 /// The parameter with which a stream continues.
 const MORE: &str = "stream=more";

@@ -193,6 +193,7 @@ impl Agent {
         if this.cx.acl().is_explicit {
             this.local.on_tokens_changed(&this.cx);
         }
+        this.follow_stored_mode();
         this.announce();
         this.ask_former_address(true);
         this.check_recovery();
@@ -420,6 +421,7 @@ impl Agent {
     /// Passes on the queued events, in a fixed order. Returns whether there were any.
     fn pass_events(&mut self) -> bool {
         let mut any = self.advance_writes();
+        self.follow_stored_mode();
         self.announce();
         while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
             if matches!(output, raft::Output::Send { .. }) && self.withholds_raft_messages() {

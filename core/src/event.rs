@@ -150,6 +150,8 @@ pub enum Event {
     },
     /// This agent enforces access control without a setting, because a server does.
     AclAdopted,
+    /// This server enforces access control against its setting, until all voters have that setting.
+    AclModePostponed,
     /// The leader cannot copy the tokens and policies of the primary datacenter, for this reason.
     AclCopyFailed(String),
     /// The disk is full.

@@ -53,7 +53,8 @@ impl News {
             Payload::Command(bytes) => Some((it.id.index, Envelope::decode(bytes).ok()?)),
             Payload::Empty | Payload::Configuration(_) => None,
         });
-        let last = tail().next_back().filter(|_| cx.acl().is_on() || store.view().has_acl());
+        let may_have_acl = cx.acl().is_on() || cx.acl().is_explicit || store.view().has_acl();
+        let last = tail().next_back().filter(|_| may_have_acl);
         Self {
             founded: store.view().founded().or_else(|| Some(entries.clone().next()?.1.1.stamp)),
             logged: last.map(|it| (it.id, store.view().access_after(store.without_late(entries)))),

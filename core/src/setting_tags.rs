@@ -46,10 +46,10 @@ impl SettingTags {
         // A release with that tag announces each setting that is set.
         let unset = tag(ORDERS_WRITES_TAG).map(|_| "");
         let value = |setting| match setting {
-            Setting::AclMode => match tag(MODE_TAG) {
-                None => Some("off"),
+            Setting::AclMode => match tag(POSTPONED_MODE_TAG).or_else(|| tag(MODE_TAG)) {
+                None | Some(OFF) => Some(OFF),
                 Some(PERMISSIVE) => Some(PERMISSIVE),
-                Some(_) => Some("enforcing"),
+                Some(_) => Some(ENFORCING),
             },
             Setting::AclDefault if tag(MODE_TAG) == Some(CLOSED) => Some(CLOSED),
             Setting::AclDefault => tag(ACL_DEFAULT_TAG).or(unset),
@@ -76,6 +76,7 @@ pub(crate) fn of(context: &Context) -> impl Iterator<Item = (&'static str, Strin
     let health_max = context.health_history_max;
     let tags = [
         (ACL_DEFAULT_TAG, acl_default(&context.acl).map(str::to_owned)),
+        (POSTPONED_MODE_TAG, postponed_mode(&context.acl).map(str::to_owned)),
         (KV_HISTORY_TAG, rules),
         (HEALTH_HISTORY_TAG, (health_max != HEALTH_MAX).then(|| health_max.to_string())),
         (MASS_FAILURE_TAG, context.mass_failure.map(|it| hash(&cbor::encode(&it)))),
@@ -89,6 +90,15 @@ pub(crate) fn acl_default(settings: &acl::Settings) -> Option<&'static str> {
     Some(if default == Access::Deny { CLOSED } else { "allow" })
 }
 
+/// The mode that a server asks for, while [`MODE_TAG`] shows that of its datacenter.
+pub(crate) fn postponed_mode(settings: &acl::Settings) -> Option<&'static str> {
+    settings.postponed_mode.map(|it| if it == acl::Mode::Off { OFF } else { PERMISSIVE })
+}
+
+pub(crate) const ENFORCING: &str = "enforcing";
+const OFF: &str = "off";
+
+const POSTPONED_MODE_TAG: &str = "acl_postponed";
 const ACL_DEFAULT_TAG: &str = "acl_default";
 const KV_HISTORY_TAG: &str = "kv_history";
 const HEALTH_HISTORY_TAG: &str = "health_history";

@@ -1,6 +1,7 @@
 //! The calls about access control.
 
 use tribune_api::acl::{Mode, Settings};
+use tribune_base::id::Index;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 use tribune_gossip::{Member, Status};
@@ -9,6 +10,7 @@ use super::Agent;
 use crate::config::{CLOSED, MODE_TAG, PERMISSIVE};
 use crate::event::Event;
 use crate::pending::{PendingRead, RequestId, ServerRequest};
+use crate::setting_tags::{ENFORCING, Setting};
 
 impl Agent {
     /// Restarts a request once this agent knows what its token permits.
@@ -59,7 +61,9 @@ impl Agent {
     fn follow(&self, member: &Member, settings: &mut Settings) {
         let is_client = self.server.is_none();
         match member.tags.get(MODE_TAG).map(|it| &**it) {
-            Some(CLOSED) if !settings.is_explicit && (is_client || !settings.is_on()) => {
+            Some(CLOSED)
+                if !settings.is_explicit && (is_client || settings.own_mode() == Mode::Off) =>
+            {
                 settings.close();
             }
             Some(_) if is_client && !settings.is_on() => settings.mode = Mode::Enforcing,
@@ -67,9 +71,36 @@ impl Agent {
         }
     }
 
-    fn set_acl(&mut self, new: Settings) {
+    /// One server's configuration must not open the data of all. So a server relaxes its mode only after the leader has
+    /// stored that the voters agree.
+    pub(super) fn follow_stored_mode(&mut self) {
+        let own = self.cx.acl();
+        if own.own_mode() != Mode::Enforcing
+            && own.postponed_mode.is_some() != self.is_enforced_by_other_servers()
+        {
+            self.set_acl(own.clone());
+        }
+    }
+
+    fn is_enforced_by_other_servers(&self) -> bool {
+        let Some(server) = &self.server else { return false };
+        let (raft, state) = (server.raft(), self.news.access(server));
+        if server.applied() == Index(0) && self.news.logged().is_none() {
+            // A new server can forward writes before it has the state.
+            let mut others = self.cx.directory.own_servers().filter(|it| it.0 != raft.id());
+            return others.any(|it| it.1.tags().settings.get(Setting::AclMode) == Some(ENFORCING));
+        }
+        state.acl_status().settings.is_enforced
+            && raft.configuration().voters.keys().any(|it| *it != raft.id())
+    }
+
+    fn set_acl(&mut self, mut new: Settings) {
+        new.follow_datacenter(self.is_enforced_by_other_servers());
         if new == *self.cx.acl() {
             return;
+        }
+        if new.postponed_mode.is_some() && self.cx.acl().postponed_mode.is_none() {
+            self.cx.event(Event::AclModePostponed);
         }
         if new.is_closed() && !new.is_explicit && !self.cx.acl().is_closed() {
             self.cx.event(Event::AclAdopted);

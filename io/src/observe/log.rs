@@ -68,6 +68,9 @@ pub fn report(event: &Event) {
             warn!(target: TARGET, count, "permitted only by acl.mode = \"permissive\": {text}");
         }
         Event::AclAdopted => warn!(target: TARGET, "access control is on, as on the servers"),
+        Event::AclModePostponed => {
+            warn!(target: TARGET, "access control is enforced until all voters have the same acl.enabled and acl.mode");
+        }
         Event::AclCopyFailed(error) => {
             warn!(target: TARGET, error, "cannot copy tokens and policies from the primary datacenter");
         }

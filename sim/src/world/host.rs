@@ -521,6 +521,7 @@ impl World {
         }
         if let Some(before) = &before {
             self.write_log(n, before, &outputs);
+            self.follow_mode(n);
             let (after, oracle) = (self.hosts[n].after(n), self.oracles.of(n));
             oracle.on_step(&after, before, &self.disks);
             if had_timeout {

@@ -197,7 +197,7 @@ fn settings(leader: &LeaderContext<'_>, voters: &Voters) -> Settings {
     Settings {
         datacenter: leader.cx.config().context.datacenter.clone(),
         default,
-        is_enforced: own.mode == Mode::Enforcing || stays_enforced,
+        is_enforced: own.own_mode() == Mode::Enforcing || stays_enforced,
         is_secondary: own.primary.is_some(),
     }
 }

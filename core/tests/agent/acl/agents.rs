@@ -5,8 +5,9 @@ use tribune_api::acl::{AgentToken, DownPolicy, Mode, Settings};
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method::{Delete, Put};
 use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
 
-use super::{ROOT, closed, cluster, text};
+use super::{ROOT, closed, cluster, permissive, text, turned_off};
 use crate::world::{World, secs};
 
 #[test]
@@ -163,17 +164,80 @@ fn a_server_that_loses_its_settings_stays_closed() {
 }
 
 #[test]
+fn a_server_relaxes_its_mode_only_when_all_running_voters_ask_for_that() {
+    for relaxed in [turned_off(), permissive()] {
+        let mut world = cluster();
+        let statuses = |world: &mut World, names: &[&str]| -> Vec<_> {
+            names.iter().map(|it| world.send(it, "", Put, "kv/a", "").status).collect()
+        };
+        let (leader, follower) = (world.leader().unwrap(), world.follower());
+        let third = ["n1", "n2", "n3"].into_iter().find(|it| *it != leader && *it != follower);
+        for name in [&follower, &leader] {
+            world.configure(name, relaxed.clone());
+            assert_eq!(statuses(&mut world, &[name]), [403]);
+            world.run(secs(15));
+            assert_eq!(statuses(&mut world, &[&leader, &follower, "c9"]), [403; 3]);
+            assert_eq!(world.send(name, ROOT, Put, "kv/a", "").status, 200);
+        }
+        // A dead voter must not keep an operator locked out.
+        world.stop(third.unwrap());
+        world.run(secs(15));
+        assert_eq!(statuses(&mut world, &[&leader, &follower, "c9"]), [200; 3]);
+    }
+}
+
+#[test]
+fn a_server_that_starts_without_access_control_is_closed_with_its_log_and_without() {
+    let mut world = cluster();
+    world.changes.insert("n3".into(), |it| it.acl = turned_off());
+    for is_wiped in [false, true] {
+        world.stop("n3");
+        if is_wiped {
+            world.wipe("n3");
+        }
+        world.start("n3");
+        world.join("n3", "n1");
+        for _ in 0..100 {
+            let view = world.agent("n3").view();
+            let knows_cluster = !is_wiped || view.leader_addr.is_some();
+            assert!(view.context.acl.mode == Mode::Enforcing || !knows_cluster);
+            world.run(Duration::from_millis(200));
+        }
+        assert_eq!(world.get("n3", "", "kv/a?stale").status, 403);
+    }
+}
+
+#[test]
+fn a_lone_server_relaxes_its_mode_at_once() {
+    let mut world = World::of(1);
+    world.configure("n1", closed());
+    world.run(secs(1));
+    world.configure("n1", turned_off());
+    assert_eq!(world.send("n1", "", Put, "kv/a", "").status, 200);
+}
+
+#[test]
+fn a_change_expires_after_five_minutes_by_a_clock_that_cannot_be_set() {
+    let mut world = cluster();
+    let before = world.agent("n1").view().snapshot.index();
+    world.send("n1", ROOT, Put, "kv/a", "");
+    let status =
+        |world: &mut World| world.get("n1", ROOT, &format!("changes/kv/?index={before}")).status;
+    world.advance_wall_clock("n1", Duration::from_hours(24));
+    world.run(secs(290));
+    assert_eq!(status(&mut world), 200);
+    world.run(secs(15));
+    assert_eq!(status(&mut world), 410);
+}
+
+#[test]
 fn a_service_without_a_token_is_reported_by_the_permissive_mode_and_can_be_removed_later() {
     let mut world = cluster();
     let servers = ["n1", "n2", "n3"];
-    servers
-        .iter()
-        .for_each(|it| world.configure(it, Settings { is_explicit: true, ..Settings::default() }));
+    world.configure_all(&turned_off());
     world.register("c9", "old");
     world.run(secs(1));
-    servers
-        .iter()
-        .for_each(|it| world.configure(it, Settings { mode: Mode::Permissive, ..closed() }));
+    world.configure_all(&permissive());
     world.run(secs(125));
     assert!(
         world.tolerated.iter().any(|it| it.contains(r#"'service:write' on "old""#)),

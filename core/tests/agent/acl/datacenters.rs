@@ -1,11 +1,11 @@
 //! Tokens in several datacenters.
 
 use serde_json::{Value, json};
-use tribune_api::acl::{AgentToken, DownPolicy, Mode, Settings};
+use tribune_api::acl::{AgentToken, DownPolicy, Settings};
 use tribune_api::http::Method::{Get, Post, Put};
 use tribune_state::acl::ANONYMOUS;
 
-use super::{ROOT, closed, text};
+use super::{ROOT, closed, permissive, text};
 use crate::world::{World, secs};
 
 const KEYS: &str = r#"key_prefix "" { policy = "read" }"#;
@@ -117,7 +117,7 @@ fn a_query_does_not_fail_over_with_a_deleted_token_to_a_follower_that_still_has_
 fn a_follower_in_the_permissive_mode_keeps_a_new_local_token_in_its_datacenter() {
     let mut world = with_primary_servers(3, DownPolicy::ExtendCache);
     let follower = if world.leader_of(1).unwrap() == "n1" { "n2" } else { "n1" };
-    world.configure(follower, Settings { mode: Mode::Permissive, ..closed() });
+    world.configure_all(&permissive());
     world.run(secs(5));
     let token = world.token_with("", json!({ "Local": true }));
     let response = world.get(follower, &token.secret, "kv/a?dc=dc2");

@@ -41,6 +41,14 @@ fn closed() -> Settings {
     }
 }
 
+fn permissive() -> Settings {
+    Settings { mode: Mode::Permissive, ..closed() }
+}
+
+fn turned_off() -> Settings {
+    Settings { is_explicit: true, ..Settings::default() }
+}
+
 /// A closed cluster of three servers, and the client agent `c9` without any settings.
 fn cluster() -> World {
     let mut world = World::of(3);
@@ -58,6 +66,14 @@ fn text(response: &Response) -> &str {
 impl World {
     fn configure(&mut self, at: &str, settings: Settings) {
         self.call(at, Call::ReloadAcl(settings.into()));
+    }
+
+    /// Gives the servers of `dc1` these settings, and waits until they know that all have them.
+    fn configure_all(&mut self, settings: &Settings) {
+        for name in ["n1", "n2", "n3"] {
+            self.configure(name, settings.clone());
+        }
+        self.run(secs(3));
     }
 
     /// Sends a request for a path below `/v1/`, or for an absolute one. An empty token is none.

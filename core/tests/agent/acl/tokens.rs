@@ -1,11 +1,10 @@
 //! When tokens begin and cease to work.
 
 use serde_json::{Value, json};
-use tribune_api::acl::{Mode, Settings};
 use tribune_api::http::FILTERED;
 use tribune_api::http::Method::{Delete, Get, Post, Put};
 
-use super::{ROOT, closed, cluster, text};
+use super::{ROOT, closed, cluster, permissive, text};
 use crate::world::secs;
 
 const APP: &str = r#"key_prefix "app/" { policy = "write" } agent_prefix "" { policy = "read" }"#;
@@ -197,9 +196,7 @@ fn a_prepared_query_runs_with_its_own_token_and_the_state_has_no_secret() {
 #[test]
 fn the_permissive_mode_reports_what_it_permits_and_protects_tokens() {
     let mut world = cluster();
-    ["n1", "n2", "n3"]
-        .iter()
-        .for_each(|it| world.configure(it, Settings { mode: Mode::Permissive, ..closed() }));
+    world.configure_all(&permissive());
     assert_eq!(world.send("c9", "unknown", Put, "kv/a", "").status, 200);
     assert_eq!(world.get("c9", "", "agent/self").status, 200);
     assert!(text(&world.get("c9", "", "catalog/nodes")).contains("n1"));
@@ -222,7 +219,7 @@ fn the_permissive_mode_reports_what_it_permits_and_protects_tokens() {
 fn a_read_that_waits_for_the_leader_does_not_keep_the_permissive_mode() {
     let mut world = cluster();
     let follower = world.follower();
-    world.configure(&follower, Settings { mode: Mode::Permissive, ..closed() });
+    world.configure_all(&permissive());
     let read = world.begin(&follower, "", Get, "kv/a?index=999&wait=1s", "");
     world.configure(&follower, closed());
     assert_eq!(world.end(read).status, 403);
@@ -232,9 +229,10 @@ fn a_read_that_waits_for_the_leader_does_not_keep_the_permissive_mode() {
 fn a_server_that_waits_for_its_former_address_does_not_keep_the_permissive_mode() {
     let mut world = cluster();
     let follower = world.follower();
+    world.configure_all(&permissive());
     world.pause(&follower);
     let moved = world.start_copy(&follower);
-    world.configure(&moved, Settings { mode: Mode::Permissive, ..closed() });
+    world.configure(&moved, permissive());
     let before = world.begin(&moved, "", Get, "kv/a?index=999&wait=10s", "");
     world.configure(&moved, closed());
     assert!(!world.agent(&moved).is_acting());
@@ -253,7 +251,7 @@ fn the_permissive_mode_reports_a_hidden_row_at_the_end_of_a_long_list() {
         );
     }
     world.send("n1", ROOT, Put, "kv/z", "");
-    world.configure("n1", Settings { mode: Mode::Permissive, ..closed() });
+    world.configure_all(&permissive());
     for (list, want) in
         [("kv/a?recurse", false), ("kv/?recurse&limit=2", false), ("kv/?recurse", true)]
     {

@@ -39,6 +39,7 @@ impl Checker<'_> {
         let mut acl = Settings {
             is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },
+            postponed_mode: None,
             default,
             keeps_default: DEFAULT_POLICY.iter().all(|it| settings.some_text(it).is_none()),
             allows_connections: self.choice(

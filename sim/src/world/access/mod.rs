@@ -91,7 +91,10 @@ struct Agent {
     name: String,
     datacenter: usize,
     is_server: bool,
+    /// The mode in its configuration.
     mode: AclMode,
+    /// Whether the permissive mode has taken effect at this server.
+    is_permissive: bool,
 }
 
 /// The first violation, and the number of checks.
@@ -133,6 +136,7 @@ impl Access {
             datacenter: usize::from(plan.servers + plan.agents <= n),
             is_server: !(plan.servers..plan.servers + plan.agents).contains(&n),
             mode: if setup.mode == Mode::Open { AclMode::Off } else { AclMode::Enforcing },
+            is_permissive: false,
         };
         let held = plan.items.iter().filter_map(|it| {
             let (Fault::Clog { length, .. }
@@ -289,22 +293,40 @@ impl World {
         }
     }
 
+    /// Changes the mode of one server. The permissive one takes all servers of the datacenter, so most changes reach them.
     fn switch_mode(&mut self) {
-        let n = self.any_server();
-        if !self.hosts[n].is_running() {
+        let first = self.any_server();
+        let Agent { datacenter, mode, .. } = self.access.agents[first];
+        let mode =
+            if mode == AclMode::Enforcing { AclMode::Permissive } else { AclMode::Enforcing };
+        let reaches_all = mode == AclMode::Permissive && self.access.choice.below(4) != 0;
+        for n in 0..self.access.agents.len() {
+            let access = &mut self.access;
+            let is_peer = access.agents[n].is_server && access.agents[n].datacenter == datacenter;
+            if !(n == first || reaches_all && is_peer) || !self.hosts[n].is_running() {
+                continue;
+            }
+            access.agents[n].mode = mode;
+            access.requests.iter_mut().for_each(|it| it.may_be_permissive = true);
+            let call = Call::ReloadAcl(access.settings(n).into());
+            self.note(Place::Host(n), "mode", mode as u64, || format!("{mode:?}"));
+            self.step(n, |world| world.hosts[n].submit(Sender::Reload, call));
+            self.count(Operation::SwitchMode);
+        }
+    }
+
+    /// Tells the oracles if a server has changed its mode in this step.
+    pub(super) fn follow_mode(&mut self, n: usize) {
+        if !self.access.switches_modes {
             return;
         }
-        let access = &mut self.access;
-        let is_enforcing = access.agents[n].mode == AclMode::Enforcing;
-        let mode = if is_enforcing { AclMode::Permissive } else { AclMode::Enforcing };
-        access.agents[n].mode = mode;
-        access.requests.iter_mut().for_each(|it| it.may_be_permissive = true);
-        let call = Call::ReloadAcl(access.settings(n).into());
-        self.note(Place::Host(n), "mode", mode as u64, || format!("{mode:?}"));
-        self.oracles.of(n).wakeup.forget(n);
-        self.oracles.of(n).on_mode_switch();
-        self.step(n, |world| world.hosts[n].submit(Sender::Reload, call));
-        self.count(Operation::SwitchMode);
+        let is_permissive = self.hosts[n].view().context.acl.mode == AclMode::Permissive;
+        if std::mem::replace(&mut self.access.agents[n].is_permissive, is_permissive)
+            != is_permissive
+        {
+            self.oracles.of(n).wakeup.forget(n);
+            self.oracles.of(n).on_mode_switch();
+        }
     }
 }
 

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 
 use tribune_acl::Access::Write;
-use tribune_api::acl::Mode;
 use tribune_api::http::Response;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
@@ -312,8 +311,7 @@ impl Access {
     /// Checks that no reader of a server waits although a change of its permissions has changed its answer.
     pub(super) fn check_parked(&mut self, n: usize, host: &Host) {
         let Some(agent) = host.agent() else { return };
-        let (index, is_permissive) =
-            (agent.store().view().index(), self.agents[n].mode == Mode::Permissive);
+        let (index, is_permissive) = (agent.store().view().index(), self.agents[n].is_permissive);
         for (client, rules_at) in host.parked().filter(|it| it.1 < index) {
             let Some(request) = user_at(Some(client)).map(|it| &self.requests[it]) else {
                 continue;

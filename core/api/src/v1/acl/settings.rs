@@ -15,6 +15,8 @@ use tribune_state::acl::{ANONYMOUS, ANONYMOUS_SECRET, Row};
 pub struct Settings {
     /// Whether rules are enforced.
     pub mode: Mode,
+    /// The configured mode, while a server enforces the rules only because its datacenter does.
+    pub postponed_mode: Option<Mode>,
     /// Whether the configuration says if there is access control. Otherwise a server follows the others.
     pub is_explicit: bool,
     /// The access where there is no rule. The leader stores one value for the whole datacenter.
@@ -128,6 +130,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             mode: Mode::Off,
+            postponed_mode: None,
             is_explicit: false,
             default: Access::Write,
             keeps_default: false,
@@ -167,6 +170,19 @@ impl Settings {
     /// Refuses requests unless a rule permits them.
     pub const fn close(&mut self) {
         (self.mode, self.default, self.keeps_default) = (Mode::Enforcing, Access::Deny, false);
+        self.postponed_mode = None;
+    }
+
+    /// The mode that this agent asks for.
+    pub fn own_mode(&self) -> Mode {
+        self.postponed_mode.unwrap_or(self.mode)
+    }
+
+    /// Enforces the rules if the datacenter does, and otherwise takes the [own mode](Self::own_mode).
+    pub fn follow_datacenter(&mut self, is_enforced: bool) {
+        let own = self.own_mode();
+        self.mode = if is_enforced { Mode::Enforcing } else { own };
+        self.postponed_mode = (self.mode != own).then_some(own);
     }
 
     /// The default policy, if this agent has access control and asks for one.

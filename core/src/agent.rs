@@ -723,11 +723,15 @@ impl Agent {
     /// The version of the [view](Self::view). It changes whenever the view does.
     pub fn version(&self) -> ViewVersion {
         let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
-        let coordinates = self.cx.directory.coordinates_version();
-        let security = self.cx.security_version();
-        let (local_views, is_leaving) = (self.lookups.version(), self.is_leaving());
-        let orders_writes = self.cx.servers_order_writes();
-        ViewVersion { coordinates, security, local_views, is_leaving, orders_writes, ..version }
+        ViewVersion {
+            coordinates: self.cx.directory.coordinates_version(),
+            security: self.cx.security_version(),
+            local_views: self.lookups.version(),
+            is_leaving: self.is_leaving(),
+            has_cluster: self.cx.origin.is_some(),
+            orders_writes: self.cx.servers_order_writes(),
+            ..version
+        }
     }
 
     /// A snapshot of the agent, from which other threads answer requests.
@@ -737,6 +741,7 @@ impl Agent {
             context: Arc::clone(&cx.config().context),
             is_server: server.is_some(),
             is_leaving: self.is_leaving(),
+            has_cluster: cx.origin.is_some(),
             orders_writes: cx.servers_order_writes(),
             started: cx.config().started,
             snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),

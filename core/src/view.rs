@@ -29,6 +29,8 @@ pub struct View {
     pub is_server: bool,
     /// Whether the agent is leaving its cluster or stopping, or is a server that has halted.
     pub is_leaving: bool,
+    /// Whether the agent has been in a cluster, also before its start.
+    pub has_cluster: bool,
     /// Whether a write may go on without its client, because no server would let it overwrite a later one.
     pub orders_writes: bool,
     /// The wall-clock time at which the agent started, as the clock is set now.
@@ -88,6 +90,7 @@ pub struct ViewVersion {
     /// Changes with the local views.
     pub local_views: u64,
     pub is_leaving: bool,
+    pub has_cluster: bool,
     pub orders_writes: bool,
 }
 
@@ -146,6 +149,7 @@ impl View {
             context,
             is_server: false,
             is_leaving: false,
+            has_cluster: false,
             orders_writes: true,
             started: WallTime::default(),
             snapshot: Snapshot::default(),

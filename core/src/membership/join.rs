@@ -77,7 +77,7 @@ pub enum Source {
 /// What an attempt means for the operator.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Report {
-    /// The start is complete: the agent has joined, or has nothing more to try. This is reported once.
+    /// The agent has joined, or has nothing more to try. The first such report completes its start.
     Ready,
     /// The agent has not joined yet, and tries again after this pause.
     Retry(Duration),
@@ -178,7 +178,7 @@ impl Joiner {
     pub fn on_joined(&mut self, now: Instant, source: Source, succeeded: bool) -> Option<Report> {
         let retry = self.settings.retry;
         match (source, &mut self.failures) {
-            (Source::Stored, _) => (!self.settings.retries()).then_some(Report::Ready),
+            (Source::Stored, _) => (succeeded || !self.settings.retries()).then_some(Report::Ready),
             (Source::Names, failures) => failures.take_if(|_| succeeded).map(|_| Report::Ready),
             (Source::All, Some(_)) if succeeded => {
                 self.failures = None;
@@ -333,6 +333,16 @@ mod tests {
     fn without_retry_join_only_the_stored_members_are_tried() {
         let settings = Settings { has_commands: false, ..settings(true, false, 0) };
         assert_eq!(play(settings, Source::Stored, |_| true), (vec![0], vec![(0, Report::Ready)]));
+    }
+
+    #[test]
+    fn a_stored_member_completes_the_start_and_retry_join_is_still_tried() {
+        for (succeeded, want) in [(true, Some(Report::Ready)), (false, None)] {
+            let mut joiner = Joiner::new(settings(true, true, 0), Instant::START);
+            assert_eq!(joiner.poll(Instant::START), Some(Action::Join(Source::Stored)));
+            assert_eq!(joiner.on_joined(Instant::START, Source::Stored, succeeded), want);
+            assert_eq!(joiner.poll(Instant::START), Some(Action::Join(Source::All)));
+        }
     }
 
     #[test]

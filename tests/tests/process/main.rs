@@ -74,6 +74,7 @@ mod sign_on;
 mod stalls;
 mod status;
 mod stored_settings;
+mod systemd;
 mod tls;
 mod tokens;
 mod traffic;

@@ -3,7 +3,9 @@
 mod search;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use tokio::sync::Notify;
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
@@ -101,11 +103,11 @@ impl Pool {
                 }
             }
         };
-        let on_ready = || {
-            if self.pool == PoolKind::Lan {
-                tokio::spawn(systemd::ready(agent.clone()));
-            }
-        };
+        let joined = Arc::new(Notify::new());
+        if self.pool == PoolKind::Lan {
+            tokio::spawn(systemd::ready(agent.clone(), Arc::clone(&joined)));
+        }
+        let on_ready = || joined.notify_one();
         let why = stay_joined_with_providers(
             agent,
             self.pool,

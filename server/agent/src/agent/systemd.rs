@@ -2,7 +2,9 @@
 //! these in time.
 
 use std::env;
+use std::sync::Arc;
 
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 use tribune_base::time::Duration;
@@ -10,13 +12,23 @@ use tribune_client::systemd;
 use tribune_core::{Call, PoolKind};
 use tribune_io::handle::AgentHandle;
 
-/// Reports that the agent is ready, if systemd has started it as a unit with `Type=notify`.
+/// Reports that the agent is ready, if systemd has started it as a unit with `Type=notify`. That is when it has `joined`
+/// its pool. In an outage, it waits only for a short time. At a first start it waits until systemd gives up, so that a
+/// wrong address shows.
 ///
-/// A server of a cluster first catches up with the leader, so that the next server can stop as soon as
+/// A server of a cluster then catches up with the leader, so that the next server can stop as soon as
 /// `systemctl restart` returns.
-pub(super) async fn ready(agent: AgentHandle) {
+pub(super) async fn ready(agent: AgentHandle, joined: Arc<Notify>) {
     if env::var_os("NOTIFY_SOCKET").is_none() {
         return;
+    }
+    while timeout(JOIN_MAX, joined.notified()).await.is_err() {
+        if agent.view().has_cluster {
+            warn!(
+                "no address to join has answered yet, and the agent starts with the cluster that it knows"
+            );
+            break;
+        }
     }
     if timeout(CATCH_UP_MAX, catch_up(&agent)).await.is_err() {
         warn!("this server has not caught up with a leader yet: do not stop another server");
@@ -54,6 +66,9 @@ async fn catch_up(agent: &AgentHandle) {
         sleep(CHECK_INTERVAL).await;
     }
 }
+
+/// The units that start after this one wait so long in an outage of the servers.
+const JOIN_MAX: Duration = Duration::from_secs(10);
 
 /// After an outage, the first server that starts finds no leader. Its start must succeed nevertheless.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);

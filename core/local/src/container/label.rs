@@ -22,8 +22,17 @@ pub(crate) struct Offer {
     pub(crate) problems: Vec<String>,
 }
 
-/// The settings of a container by port and key. Those without a port are for all ports.
-struct Settings<'a>(BTreeMap<(Option<u16>, String), &'a str>);
+/// The settings of a container by their ports and their key.
+struct Settings<'a>(BTreeMap<(Scope, String), &'a str>);
+
+/// The ports that a setting is for. A later variant wins.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Scope {
+    All,
+    /// The ports with this number, for TCP and UDP.
+    Number(u16),
+    Port(Port),
+}
 
 /// The settings of one port.
 #[derive(Clone, Copy)]
@@ -39,7 +48,7 @@ pub(super) fn offer(container: &Inspection, place: Option<&Inspection>, host: &H
     let has_names = settings.0.keys().any(|it| it.1 == "NAME");
     let has_others = settings.0.keys().any(|it| it.1 == "TAGS" || it.1.starts_with("CHECK_"));
     let takes_all = host.config.registers_all || !has_names && has_others;
-    if !takes_all && !has_names || settings.0.contains_key(&(None, "IGNORE".into())) {
+    if !takes_all && !has_names || settings.0.contains_key(&(Scope::All, "IGNORE".into())) {
         return Offer::default();
     }
     let Some(place) = place else {
@@ -53,10 +62,7 @@ pub(super) fn offer(container: &Inspection, place: Option<&Inspection>, host: &H
     };
     let exposed: Vec<_> = container.ports.keys().copied().map(of).collect();
     let count = exposed.iter().filter(|it| is_reachable(it)).count();
-    // A port that has a name of its own need not be exposed.
-    let named = settings.0.keys().filter(|it| it.1 == "NAME").filter_map(|it| it.0);
-    let named = named.filter(|number| exposed.iter().all(|it| it.port.number != *number));
-    let named: Vec<_> = named.map(|number| of(Port { number, is_udp: false })).collect();
+    let named = settings.unexposed(container).into_iter().map(of);
     let ports = exposed.into_iter().chain(named).filter(|it| it.get("IGNORE").is_none());
     let ports: Vec<_> = ports.filter(|it| takes_all || it.get("NAME").is_some()).collect();
     let is_asked = has_names || has_others;
@@ -70,20 +76,52 @@ pub(super) fn offer(container: &Inspection, place: Option<&Inspection>, host: &H
         if !is_reachable(&it) && it.own("NAME").is_none() && (count != 0 || !is_asked) {
             continue;
         }
-        let address = host.locate(place, it.port, it.get("NETWORK"));
-        match address.and_then(|address| it.service(container, address, 1 < count, host)) {
-            Ok(service) if offer.services.iter().any(|it| it.id == service.id) => {
-                let Port { number, .. } = it.port;
-                offer.problems.push(format!(
-                    "port {number}: another port has the id {:?}: use SERVICE_{number}_ID",
-                    service.id
-                ));
-            }
-            Ok(service) => offer.services.push(service),
-            Err(why) => offer.problems.push(format!("port {}: {why}", it.port.number)),
+        if let Err(why) = offer.add(it, (container, place), 1 < count, host) {
+            offer.problems.push(format!("port {}: {why}", it.port.number));
         }
     }
     offer
+}
+
+impl Offer {
+    /// Adds the service of a port. A TCP port must come before the UDP port with its number.
+    fn add(
+        &mut self,
+        settings: OfPort<'_>,
+        (container, place): (&Inspection, &Inspection),
+        is_one_of_several: bool,
+        host: &Host,
+    ) -> Result<(), String> {
+        let Port { number, is_udp } = settings.port;
+        let locate = |port| host.locate(place, port, settings.get("NETWORK"));
+        let address = locate(settings.port)?;
+        // Checks connect over TCP, so that of a UDP port goes to the TCP port with the same number.
+        let tcp = Port { number, is_udp: false };
+        let has_tcp = container.ports.contains_key(&tcp);
+        // A check for all ports is meant for the container's TCP ports, if it has any.
+        let is_for_others = container.ports.keys().any(|it| !it.is_udp)
+            && TCP_CHECKS.iter().all(|it| settings.own(it).is_none());
+        let target = locate(tcp).ok().filter(|_| !is_udp || has_tcp || !is_for_others);
+        let mut service =
+            settings.service(container, (address, target), is_one_of_several, host)?;
+        let is_taken = |id: &str| self.services.iter().any(|it| it.id == id);
+        if is_udp && has_tcp && is_taken(&service.id) {
+            service.id += UDP_SUFFIX;
+        }
+        if is_taken(&service.id) {
+            return Err(format!(
+                "another port has the id {:?}: use SERVICE_{number}_ID",
+                service.id
+            ));
+        }
+        if service.checks.is_empty() && TCP_CHECKS.iter().any(|it| settings.on(it).is_some()) {
+            self.problems.push(format!(
+                "port {number}: a UDP port gets no check over TCP, unless {number}/tcp is reachable too"
+            ));
+        }
+        self.services.push(service);
+        Ok(())
+    }
 }
 
 /// The part of an environment variable that the agent keeps. Its value may be a secret, unless it is a setting.
@@ -101,6 +139,21 @@ impl<'a> Settings<'a> {
             pairs.filter_map(|(name, value)| Some((split(name)?, value.trim()))).collect();
         all.retain(|_, value| !value.is_empty());
         Self(all)
+    }
+
+    /// The ports that have a name of their own, and so need not be exposed.
+    fn unexposed(&self, container: &Inspection) -> BTreeSet<Port> {
+        let mut ports = BTreeSet::new();
+        for (scope, _) in self.0.keys().filter(|it| it.1 == "NAME") {
+            if !container.ports.keys().any(|it| scope.includes(*it)) {
+                ports.extend(match *scope {
+                    Scope::All => None,
+                    Scope::Number(number) => Some(Port { number, is_udp: false }),
+                    Scope::Port(port) => Some(port),
+                });
+            }
+        }
+        ports
     }
 
     fn notices(&self) -> Vec<String> {
@@ -122,14 +175,21 @@ impl<'a> Settings<'a> {
     }
 }
 
+impl Scope {
+    fn includes(self, port: Port) -> bool {
+        [Self::All, Self::Number(port.number), Self::Port(port)].contains(&self)
+    }
+}
+
 impl<'a> OfPort<'a> {
     /// The value of a key that names this port.
     fn own(self, key: &str) -> Option<&'a str> {
-        self.all.0.get(&(Some(self.port.number), key.to_owned())).copied()
+        let scopes = [Scope::Port(self.port), Scope::Number(self.port.number)];
+        scopes.into_iter().find_map(|it| self.all.0.get(&(it, key.to_owned())).copied())
     }
 
     fn get(self, key: &str) -> Option<&'a str> {
-        self.own(key).or_else(|| self.all.0.get(&(None, key.to_owned())).copied())
+        self.own(key).or_else(|| self.all.0.get(&(Scope::All, key.to_owned())).copied())
     }
 
     /// The value of a key that `false` switches off.
@@ -141,10 +201,11 @@ impl<'a> OfPort<'a> {
         self.on(key).map(duration::parse).transpose().map_err(|why| format!("{PREFIX}{key}: {why}"))
     }
 
+    /// `target` is the address for a check over TCP.
     fn service(
         self,
         container: &Inspection,
-        address: SocketAddr,
+        (address, target): (SocketAddr, Option<SocketAddr>),
         is_one_of_several: bool,
         host: &Host,
     ) -> Result<ServiceDefinition, String> {
@@ -154,13 +215,18 @@ impl<'a> OfPort<'a> {
             name += &format!("-{number}");
         }
         let default_id = || {
-            format!("{}:{}:{number}{}", host.node, container.name, if is_udp { ":udp" } else { "" })
+            format!(
+                "{}:{}:{number}{}",
+                host.node,
+                container.name,
+                if is_udp { UDP_SUFFIX } else { "" }
+            )
         };
         let mut tags = split_tags(self.get("TAGS").unwrap_or_default());
         tags.extend(host.config.tags.iter().cloned().chain(is_udp.then(|| "udp".to_owned())));
         // Keys with this port come after those without one, and replace them.
-        let meta = self.all.0.iter().filter(|((port, key), _)| {
-            port.is_none_or(|it| it == number) && !is_setting(key) && !key.starts_with("CHECK_")
+        let meta = self.all.0.iter().filter(|((scope, key), _)| {
+            scope.includes(self.port) && !is_setting(key) && !key.starts_with("CHECK_")
         });
         let service = ServiceDefinition {
             id: self.get("ID").map_or_else(default_id, str::to_owned),
@@ -169,7 +235,7 @@ impl<'a> OfPort<'a> {
             address: address.ip().to_string(),
             port: address.port().into(),
             meta: meta.map(|((_, key), value)| (key.to_lowercase(), (*value).to_owned())).collect(),
-            checks: self.check(address)?.into_iter().collect(),
+            checks: self.check(target)?.into_iter().collect(),
             ..ServiceDefinition::default()
         };
 
@@ -194,7 +260,7 @@ impl<'a> OfPort<'a> {
     }
 
     /// A port has at most one check besides that of its container.
-    fn check(self, address: SocketAddr) -> Result<Option<CheckDefinition>, String> {
+    fn check(self, target: Option<SocketAddr>) -> Result<Option<CheckDefinition>, String> {
         let mut check = CheckDefinition {
             status: self.get("CHECK_INITIAL_STATUS").unwrap_or_default().to_owned(),
             interval: self.span("CHECK_INTERVAL")?.unwrap_or(INTERVAL),
@@ -204,7 +270,7 @@ impl<'a> OfPort<'a> {
         };
         let web =
             ["CHECK_HTTP", "CHECK_HTTPS"].into_iter().find_map(|key| Some((key, self.on(key)?)));
-        if let Some((key, path)) = web {
+        if let Some(((key, path), address)) = web.zip(target) {
             if !path.starts_with('/') {
                 return Err(format!(
                     "{PREFIX}{key} must be a path that starts with /, not {path:?}"
@@ -214,9 +280,9 @@ impl<'a> OfPort<'a> {
             check.method = self.get(&format!("{key}_METHOD")).unwrap_or_default().to_owned();
         } else if let Some(ttl) = self.span("CHECK_TTL")? {
             (check.ttl, check.interval) = (ttl, Duration::ZERO);
-        } else if self.on("CHECK_TCP").is_some() {
+        } else if let Some(address) = self.on("CHECK_TCP").and(target) {
             check.tcp = address.to_string();
-        } else if self.on("CHECK_GRPC").is_some() {
+        } else if let Some(address) = self.on("CHECK_GRPC").and(target) {
             check.grpc = address.to_string();
             check.grpc_use_tls = self.on("CHECK_GRPC_USE_TLS").is_some();
         } else {
@@ -226,13 +292,18 @@ impl<'a> OfPort<'a> {
     }
 }
 
-/// Splits `SERVICE_80_NAME` into its port and its key.
-fn split(name: &str) -> Option<(Option<u16>, String)> {
-    let rest = name.strip_prefix(PREFIX)?;
-    let with_port =
-        rest.split_once('_').and_then(|(port, key)| Some((Some(port.parse().ok()?), key)));
-    let (port, key) = with_port.unwrap_or((None, rest));
-    Some((port, key.to_ascii_uppercase()))
+/// Splits a name such as `SERVICE_80_NAME` or `SERVICE_53_UDP_IGNORE` into its ports and its key.
+fn split(name: &str) -> Option<(Scope, String)> {
+    let rest = name.strip_prefix(PREFIX)?.to_ascii_uppercase();
+    let with_port = rest.split_once('_').and_then(|(port, key)| Some((port.parse().ok()?, key)));
+    let Some((number, key)) = with_port else { return Some((Scope::All, rest)) };
+    Some(match key.split_once('_') {
+        // Metadata can begin with the name of a protocol too.
+        Some((protocol @ ("TCP" | "UDP"), key)) if is_setting(key) => {
+            (Scope::Port(Port { number, is_udp: protocol == "UDP" }), key.to_owned())
+        }
+        _ => (Scope::Number(number), key.to_owned()),
+    })
 }
 
 fn is_setting(key: &str) -> bool {
@@ -258,5 +329,10 @@ pub(super) const PREFIX: &str = "SERVICE_";
 const KEYS: &str = "NAME ID TAGS IGNORE NETWORK CHECK_HTTP CHECK_HTTP_METHOD CHECK_HTTPS CHECK_HTTPS_METHOD CHECK_TCP \
                     CHECK_TTL CHECK_GRPC CHECK_GRPC_USE_TLS CHECK_TLS_SKIP_VERIFY CHECK_INTERVAL CHECK_TIMEOUT \
                     CHECK_INITIAL_STATUS";
+
+/// The checks that connect over TCP.
+const TCP_CHECKS: [&str; 4] = ["CHECK_HTTP", "CHECK_HTTPS", "CHECK_TCP", "CHECK_GRPC"];
+
+const UDP_SUFFIX: &str = ":udp";
 
 const INTERVAL: Duration = Duration::from_secs(10);

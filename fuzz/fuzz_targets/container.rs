@@ -26,9 +26,12 @@ fuzz_target!(|bytes: &[u8]| {
             assert!(count < 100_000);
             let report = match local.poll_output() {
                 Some(Output::Engine(Request::Connect { connection })) => {
-                    Report::Connected { connection }
+                    Report::Connected { connection, is_podman: true }
                 }
                 Some(Output::Engine(Request::List)) => Report::Listed(Listed::from_json(list)),
+                Some(Output::Engine(Request::ListStopping)) => {
+                    Report::ListedStopping(Listed::from_json(list))
+                }
                 Some(Output::Engine(Request::Inspect { id })) => Report::Inspected {
                     id,
                     result: Inspection::from_json(inspection).map(|it| Some(Box::new(it))),

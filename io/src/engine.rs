@@ -75,7 +75,8 @@ impl Engine {
                         failed(ended.unwrap_or_else(|| "it has closed the connection".into()));
                     Report::Lost { connection, reason }
                 }
-                Request::List => Report::Listed(engine.list().await.map_err(failed)),
+                Request::List => Report::Listed(engine.list("").await.map_err(failed)),
+                Request::ListStopping => Report::ListedStopping(engine.list(STOPPING).await),
                 Request::Inspect { id } => {
                     Report::Inspected { result: engine.inspect(&id).await, id }
                 }
@@ -94,7 +95,8 @@ impl Engine {
         self.state().version = version.map(|it| format!("/v{it}")).unwrap_or_default();
         let mut body =
             within(async { accepted(self.send(Method::GET, EVENTS, None).await?).await }).await?;
-        report(Report::Connected { connection });
+        let is_podman = pong.headers().contains_key("libpod-api-version");
+        report(Report::Connected { connection, is_podman });
         let mut buffer = Vec::new();
         while let Some(frame) = body.frame().await {
             buffer.extend(frame.map_err(|it| it.to_string())?.into_data().unwrap_or_default());
@@ -112,8 +114,8 @@ impl Engine {
         Ok(())
     }
 
-    async fn list(&self) -> Result<Vec<Listed>, String> {
-        let body = self.call(Method::GET, "/containers/json", None).await?;
+    async fn list(&self, query: &str) -> Result<Vec<Listed>, String> {
+        let body = self.call(Method::GET, &format!("/containers/json{query}"), None).await?;
         Listed::from_json(&body.ok_or("it has no list of containers")?)
     }
 
@@ -238,6 +240,9 @@ impl fmt::Display for Endpoint {
 
 /// The events of containers and networks. Versions of Podman miss events with a filter by action.
 const EVENTS: &str = "/events?filters=%7B%22type%22%3A%5B%22container%22%2C%22network%22%5D%7D";
+
+/// Selects the containers in the state `stopping`, which only Podman has.
+const STOPPING: &str = "?filters=%7B%22status%22%3A%5B%22stopping%22%5D%7D";
 
 const DENIED: &str = "permission denied. The agent needs the group of the socket: `group_add` in a container, or \
                       `SupplementaryGroups=docker` in its systemd unit";

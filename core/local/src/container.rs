@@ -7,7 +7,8 @@
 //!
 //! Engines lose events and answer late. So an event or a list only causes an inspection, and only an inspection or
 //! the removal of a container takes services away. There is one exception, because an engine delays inspections
-//! while a container stops: the event of a stop signal makes the container critical at once.
+//! while a container stops: the event of a stop signal makes the container critical at once. Podman has no such
+//! event, so its list of stopping containers has that effect.
 //!
 //! [`engine`] has the messages, and `state` decides what one container's services should be.
 
@@ -26,7 +27,7 @@ use tribune_base::time::{Duration, Instant};
 
 use self::address::Host;
 use self::engine::{Action, Event, Inspection, Listed, Networks, Report, Request};
-pub(crate) use self::state::Container;
+pub(crate) use self::state::{Container, Verdict};
 
 /// The settings for the registration of containers.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -105,6 +106,10 @@ pub(crate) struct Containers {
     error: Option<String>,
     list_due: Instant,
     is_listing: bool,
+    /// When to ask for the stopping containers. Only Podman is asked.
+    stops_due: Instant,
+    /// When the agent has asked for them, if it waits for the answer.
+    stops_asked: Option<Instant>,
     /// Addresses depend on whether the agent runs in a container, so inspections wait for the first list.
     has_list: bool,
     all: BTreeMap<String, Container>,
@@ -144,6 +149,8 @@ impl Containers {
             error: None,
             list_due: now,
             is_listing: false,
+            stops_due: Instant::NEVER,
+            stops_asked: None,
             has_list: false,
             all: BTreeMap::new(),
             urgent: BTreeSet::new(),
@@ -160,14 +167,15 @@ impl Containers {
     }
 
     /// Adds a container that had services before the agent started.
-    pub(crate) fn remember(&mut self, id: &str) {
-        self.all.entry(id.to_owned()).or_default();
+    pub(crate) fn remember(&mut self, id: &str, verdict: Option<Verdict>) {
+        self.all.entry(id.to_owned()).or_insert_with(|| Container::remembered(verdict));
     }
 
     pub(crate) fn handle(&mut self, now: Instant, report: Report) {
         match report {
-            Report::Connected { connection } if connection == self.connection => {
+            Report::Connected { connection, is_podman } if connection == self.connection => {
                 (self.link, self.list_due) = (Link::Up, now);
+                self.stops_due = if is_podman { now } else { Instant::NEVER };
             }
             Report::Lost { connection, reason } if connection == self.connection => {
                 self.fail(now, reason);
@@ -181,6 +189,7 @@ impl Containers {
                     Err(reason) => self.fail(now, reason),
                 }
             }
+            Report::ListedStopping(result) => self.on_stopping(now, result),
             Report::Inspected { id, result } => self.on_inspection(now, id, result),
         }
         self.handle_timeout(now);
@@ -204,6 +213,7 @@ impl Containers {
                     self.list_due = if bug!(E04) { Instant::NEVER } else { now + LIST_INTERVAL };
                     self.requests.push_back(Request::List);
                 }
+                self.ask_for_stops(now);
                 while let Some(id) = self.next_inspection() {
                     self.inspections.insert(id.clone(), Running { since: now, is_void: false });
                     self.requests.push_back(Request::Inspect { id });
@@ -215,8 +225,9 @@ impl Containers {
     pub(crate) fn poll_timeout(&self) -> Instant {
         let link = match self.link {
             Link::Down { retry_at } => retry_at,
-            Link::Up if !self.is_listing => self.list_due,
-            Link::Up | Link::Connecting => Instant::NEVER,
+            Link::Up if self.is_listing => self.stops_due,
+            Link::Up => self.list_due.min(self.stops_due),
+            Link::Connecting => Instant::NEVER,
         };
         self.timers.first().map_or(link, |it| it.0.min(link))
     }
@@ -264,6 +275,7 @@ impl Containers {
             Action::Changed => None,
             Action::Signalled(signal) => Some(signal),
             Action::Died => Some(state::DIED),
+            Action::Stopped => Some(state::STOPPED),
         };
         let container = self.all.entry(id.clone()).or_default();
         if let Some(signal) = signal {
@@ -272,6 +284,28 @@ impl Containers {
         }
         if !(bug!(E03) && self.inspections.contains_key(&id)) {
             self.urgent.insert(id);
+        }
+    }
+
+    fn ask_for_stops(&mut self, now: Instant) {
+        if now < self.stops_due {
+            return;
+        }
+        self.stops_due = now + STOPS_INTERVAL;
+        let mut offers = self.all.values().filter_map(Container::offer);
+        if self.stops_asked.is_none() && offers.any(|it| !it.services.is_empty()) {
+            self.stops_asked = Some(now);
+            self.requests.push_back(Request::ListStopping);
+        }
+    }
+
+    /// A failure changes nothing. The subscription and the usual list show whether the engine is reachable.
+    fn on_stopping(&mut self, now: Instant, result: Result<Vec<Listed>, String>) {
+        let (Some(asked), Ok(listed)) = (self.stops_asked.take(), result) else { return };
+        for Listed { id, .. } in listed.into_iter().filter(|it| it.is_stopping) {
+            if let Some(at) = self.all.get(&id).and_then(|it| it.run_known_at(asked)) {
+                self.on_event(now, Event { id, action: Action::Signalled(state::KILL), at });
+            }
         }
     }
 
@@ -284,7 +318,7 @@ impl Containers {
             let absent = self.all.keys().filter(|id| listed.iter().all(|it| it.id != **id));
             absent.cloned().collect::<Vec<_>>().into_iter().for_each(|it| self.remove(it));
         }
-        for Listed { id, networks } in listed {
+        for Listed { id, networks, .. } in listed {
             if self.host.own_networks.is_none() {
                 self.follow_own(&id, &networks);
             }
@@ -361,6 +395,9 @@ impl Containers {
 
 /// The time between two lists, which make up for lost events.
 pub const LIST_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time between two of Podman's lists of stopping containers.
+const STOPS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause before the engine is asked again. It doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -5,7 +5,8 @@
 //!   services/<hash>      {"Version":1,"Token":"…","Service":{…}}        without its checks
 //!   checks/<hash>        {"Version":1,"Token":"…","Check":{…}}          with `ServiceID`
 //!   checks/state/<hash>  {"Version":1,"CheckID":"…","Status":"…","Output":"…","Probe":"…"}
-//!   services/container-<hash>  {"Version":2,"Container":"…","BootID":"…","Service":{…},"Checks":[…]}
+//!   services/container-<hash>  {"Version":2,"Container":"…","BootID":"…","Service":{…},"Checks":[…],
+//!                               "Health":{"Started":…,"IsHealthy":…}}
 //! ```
 //!
 //! The names are hashes, because an id may contain any characters. Definitions have the format of the API,
@@ -22,7 +23,8 @@ use serde_json::{Value, json};
 use tribune_state::{Check, Status};
 
 use crate::check::{CheckSource, LocalCheck};
-use crate::container::engine::is_id;
+use crate::container::Verdict;
+use crate::container::engine::{EngineTime, is_id};
 use crate::definition::{CheckDefinition, ServiceDefinition, UnknownFields};
 use crate::maintenance;
 use crate::output::{ChangeSeq, Output};
@@ -55,6 +57,7 @@ pub(crate) struct ContainerService {
     pub(crate) container: String,
     pub(crate) boot_id: String,
     pub(crate) service: ServiceDefinition,
+    pub(crate) verdict: Option<Verdict>,
 }
 
 /// The last result of a check.
@@ -147,10 +150,11 @@ pub(crate) fn service(definition: &ServiceDefinition) -> Bytes {
 
 /// The contents of the file of a container's service.
 pub(crate) fn container(
-    ContainerService { container, boot_id, service }: &ContainerService,
+    ContainerService { container, boot_id, service, verdict }: &ContainerService,
 ) -> Bytes {
+    let health = verdict.map(|it| json!({ "Started": it.started.0, "IsHealthy": it.is_healthy }));
     bytes(&json!({ "Version": CONTAINER_VERSION, "Container": container, "BootID": boot_id,
-        "Service": service, "Checks": service.checks }))
+        "Service": service, "Checks": service.checks, "Health": health }))
 }
 
 /// The contents of a check's file.
@@ -220,7 +224,9 @@ fn read_container(file: &Value) -> Option<ContainerService> {
     let checks =
         file["Checks"].as_array()?.iter().map(|it| CheckDefinition::from_value(it, skip).ok());
     let service = ServiceDefinition::from_value(&file["Service"], skip).ok()?;
+    let health = file["Health"]["Started"].as_i64().zip(file["Health"]["IsHealthy"].as_bool());
     Some(ContainerService {
+        verdict: health.map(|(at, is_healthy)| Verdict { started: EngineTime(at), is_healthy }),
         container: file["Container"].as_str().filter(|it| is_id(it))?.to_owned(),
         boot_id: file["BootID"].as_str()?.to_owned(),
         service: ServiceDefinition { checks: checks.collect::<Option<_>>()?, ..service },

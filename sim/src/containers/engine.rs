@@ -1,4 +1,7 @@
-//! A model of an engine: containers whose state changes, and the events that it sends about them.
+//! A model of Docker: containers whose state changes, and the events that it sends about them.
+//!
+//! The events are those of `start.go`, `kill.go`, `monitor.go`, `pause.go`, `unpause.go`, `health.go` and `delete.go`
+//! in moby's folder `daemon`.
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Instant;
@@ -20,6 +23,8 @@ pub(super) struct Container {
     pub(super) state: State,
     pub(super) is_removed: bool,
     pub(super) health: Option<Health>,
+    /// Whether the engine has restarted since the last probe, and so does not know the health.
+    awaits_probe: bool,
     /// The published port, which is new in each run.
     pub(super) port: u16,
     started: Instant,
@@ -41,6 +46,8 @@ pub(super) enum Operation {
     Exit(i64),
     Pause,
     Health,
+    /// The first probe after a restart of the engine finds the same health.
+    Probe,
     Remove,
 }
 
@@ -50,6 +57,18 @@ impl Engine {
         let health = has_healthcheck.then_some(Health::Starting);
         self.containers.push(Container { health, ..Container::default() });
         self.containers.len() - 1
+    }
+
+    /// Restarts with live-restore, as in `daemon.go`. Returns the containers whose health is forgotten.
+    pub(super) fn restore(&mut self) -> Vec<usize> {
+        let mut reset = Vec::new();
+        for (n, it) in self.containers.iter_mut().enumerate() {
+            if it.state == State::Running && it.health.is_some() {
+                it.awaits_probe = true;
+                reset.push(n);
+            }
+        }
+        reset
     }
 
     /// Executes an operation, if the state of the container permits it.
@@ -90,6 +109,14 @@ impl Engine {
                 });
                 Action::Changed
             }
+            (Operation::Probe, _) if it.awaits_probe => {
+                it.awaits_probe = false;
+                return self.events.push(Event {
+                    id: id(n),
+                    action: Action::Changed,
+                    at: time(now),
+                });
+            }
             (Operation::Remove, State::Exited(_)) => {
                 it.is_removed = true;
                 Action::Removed
@@ -112,7 +139,8 @@ impl Engine {
 
     pub(super) fn list(&self) -> Vec<Listed> {
         let up = self.containers.iter().enumerate().filter(|it| it.1.is_up());
-        up.map(|(n, _)| Listed { id: id(n), networks: Default::default() }).collect()
+        up.map(|(n, _)| Listed { id: id(n), networks: Default::default(), is_stopping: false })
+            .collect()
     }
 
     pub(super) fn inspect(&self, id: &str) -> Option<Box<Inspection>> {
@@ -121,7 +149,7 @@ impl Engine {
         Some(Box::new(Inspection {
             name: id.to_owned(),
             state: it.state,
-            health: it.health.clone(),
+            health: if it.awaits_probe { Some(Health::Starting) } else { it.health.clone() },
             started: time(it.started),
             labels: [("SERVICE_NAME", "web"), ("SERVICE_ID", id)]
                 .map(|it| (it.0.into(), it.1.into()))

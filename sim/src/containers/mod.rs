@@ -208,6 +208,11 @@ impl World {
         match part {
             Part::Engine => {
                 self.is_engine_up = is_up;
+                if is_up {
+                    for n in self.engine.restore() {
+                        self.after(NEXT_PROBE, Step::Operate(n, Operation::Probe));
+                    }
+                }
                 if let Some(connection) = self.connection.take_if(|_| !is_up) {
                     self.soon(Step::Deliver(Report::Lost { connection, reason: "restart".into() }));
                 }
@@ -251,10 +256,11 @@ impl World {
                 self.connection = (!fails).then_some(connection);
                 answered.map_or_else(
                     |reason| Report::Lost { connection, reason },
-                    |()| Report::Connected { connection },
+                    |()| Report::Connected { connection, is_podman: false },
                 )
             }
             Request::List => Report::Listed(answered.map(|()| self.engine.list())),
+            Request::ListStopping => unreachable!("the model is one of Docker"),
             Request::Inspect { id } => {
                 Report::Inspected { result: answered.map(|()| self.engine.inspect(&id)), id }
             }
@@ -311,6 +317,9 @@ const NODE: &str = "n1";
 
 /// Operations and faults begin within this time.
 const BUSY: Duration = Duration::from_secs(60);
+
+/// The time from a restart of the engine to its first probes. The oracle waits longer after each fault.
+const NEXT_PROBE: Duration = Duration::from_secs(5);
 
 const KEEP_FAILED: Duration = Duration::from_secs(5);
 

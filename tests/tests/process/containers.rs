@@ -1,5 +1,7 @@
 //! The registration of containers and Docker checks, on a real engine.
 
+mod mock;
+
 use std::collections::BTreeMap;
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -22,6 +22,8 @@ pub enum Request {
     },
     /// List the running containers.
     List,
+    /// List the containers that the engine is stopping.
+    ListStopping,
     /// Describe a container.
     Inspect {
         /// Its id, which has only letters and digits.
@@ -33,14 +35,16 @@ pub enum Request {
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[allow(missing_docs)] // The fields are those of the request.
 pub enum Report {
-    /// The subscription has begun.
-    Connected { connection: u64 },
+    /// The subscription has begun. Podman sends no event when a stop begins.
+    Connected { connection: u64, is_podman: bool },
     /// The subscription has failed or ended.
     Lost { connection: u64, reason: String },
     /// Something has happened to a container.
     Event(Event),
     /// The result of [`Request::List`].
     Listed(Result<Vec<Listed>, String>),
+    /// The result of [`Request::ListStopping`].
+    ListedStopping(Result<Vec<Listed>, String>),
     /// The result of [`Request::Inspect`]. `None`: there is no such container.
     Inspected { id: String, result: Result<Option<Box<Inspection>>, String> },
 }
@@ -63,6 +67,8 @@ pub enum Action {
     Signalled(u8),
     /// Its process has ended.
     Died,
+    /// A request to stop it is complete. This comes before or after [`Died`](Self::Died).
+    Stopped,
     /// It no longer exists.
     Removed,
     /// Its state, health, name or networks may have changed.
@@ -83,6 +89,8 @@ pub struct Listed {
     pub id: String,
     /// Its addresses.
     pub networks: Networks,
+    /// Whether Podman waits for its process to end. Since Podman 5.6, an inspection does not say that.
+    pub is_stopping: bool,
 }
 
 /// The description of a container.
@@ -96,6 +104,8 @@ pub struct Inspection {
     pub state: State,
     /// The result of its `HEALTHCHECK`, if it has one.
     pub health: Option<Health>,
+    /// Whether its last run is healthy according to the log of its `HEALTHCHECK`. `None`: the log does not say.
+    pub is_healthy_in_log: Option<bool>,
     /// When its last run began.
     pub started: EngineTime,
     /// The signal that asks it to stop, if that is not SIGTERM.
@@ -135,7 +145,7 @@ pub enum State {
 /// The result of a `HEALTHCHECK`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Health {
-    /// It has not passed yet.
+    /// It has not passed since the start of the run, or since a restart of Docker.
     Starting,
     /// It passes.
     Healthy,
@@ -176,10 +186,10 @@ impl Event {
             }
             ("container", "die" | "died") => (&actor["ID"], Action::Died),
             ("container", "destroy" | "remove") => (&actor["ID"], Action::Removed),
-            (
-                "container",
-                "start" | "restart" | "stop" | "pause" | "unpause" | "rename" | "update",
-            ) => (&actor["ID"], Action::Changed),
+            ("container", "stop") => (&actor["ID"], Action::Stopped),
+            ("container", "start" | "restart" | "pause" | "unpause" | "rename" | "update") => {
+                (&actor["ID"], Action::Changed)
+            }
             ("container", _) if action.starts_with("health_status") => {
                 (&actor["ID"], Action::Changed)
             }
@@ -204,11 +214,18 @@ impl Listed {
             id: String,
             #[serde(default)]
             network_settings: Value,
+            #[serde(default)]
+            status: Value,
         }
         let items: Option<Vec<Item>> = serde_json::from_slice(body)
             .map_err(|it| format!("the list of containers is invalid: {it}"))?;
         let items = items.into_iter().flatten().filter(|it| is_id(&it.id));
-        Ok(items.map(|it| Self { networks: networks(&it.network_settings), id: it.id }).collect())
+        let listed = |it: Item| Self {
+            networks: networks(&it.network_settings),
+            is_stopping: it.status == "Stopping",
+            id: it.id,
+        };
+        Ok(items.map(listed).collect())
     }
 }
 
@@ -224,7 +241,7 @@ impl Inspection {
         let labels = entries(&config["Labels"]).filter(|it| it.0.starts_with(label::PREFIX));
         let variables = config["Env"].as_array().into_iter().flatten();
         let variables = variables.filter_map(|it| label::variable(text(it).split_once('=')?));
-        let started = DateTime::parse_from_rfc3339(text(&state["StartedAt"])).ok();
+        let started = time(&state["StartedAt"]);
         let seconds = |it: i64| Duration::from_secs(u64::try_from(it).unwrap_or(u64::MAX).min(DAY));
         let mut ports = BTreeMap::new();
         for (name, places) in
@@ -240,7 +257,8 @@ impl Inspection {
                 .ok_or("the description of the container has no known state")?,
             // Old versions of Podman have another name for the field.
             health: Health::read(&state["Health"]).or_else(|| Health::read(&state["Healthcheck"])),
-            started: EngineTime(started.and_then(|it| it.timestamp_nanos_opt()).unwrap_or(0)),
+            is_healthy_in_log: started.and_then(|it| is_healthy_in_log(&all, it)),
+            started: started.unwrap_or_default(),
             stop_signal: signal(&config["StopSignal"].to_string().replace('"', "")),
             stop_timeout: config["StopTimeout"].as_i64().map(seconds),
             labels: labels.map(|(name, value)| (name.clone(), text(value).to_owned())).collect(),
@@ -287,6 +305,24 @@ impl Health {
     }
 }
 
+/// Applies the engine's rule to the probes since `started`. The log has those of earlier runs too.
+fn is_healthy_in_log(container: &Value, started: EngineTime) -> Option<bool> {
+    let retries = container["Config"]["Healthcheck"]["Retries"].as_u64().filter(|it| *it != 0);
+    let log = container["State"]["Health"]["Log"].as_array()?;
+    for (count, probe) in (1..).zip(log.iter().rev()) {
+        if time(&probe["Start"])? < started {
+            break;
+        }
+        if probe["ExitCode"] == 0 {
+            return Some(true);
+        }
+        if count == retries.unwrap_or(RETRIES) {
+            return Some(false);
+        }
+    }
+    None
+}
+
 /// Whether a text is safe as the id of a container or of an execution in a path.
 pub fn is_id(text: &str) -> bool {
     (1..=128).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_alphanumeric())
@@ -294,6 +330,10 @@ pub fn is_id(text: &str) -> bool {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+fn time(value: &Value) -> Option<EngineTime> {
+    DateTime::parse_from_rfc3339(text(value)).ok()?.timestamp_nanos_opt().map(EngineTime)
 }
 
 fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -341,6 +381,9 @@ fn signal(text: &str) -> Option<u8> {
 
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP \
                        TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+/// The engines' default for the number of failed probes in a row that make a container unhealthy.
+const RETRIES: u64 = 3;
 
 /// Stands for a stop timeout without an end, in seconds.
 const DAY: u64 = 86_400;

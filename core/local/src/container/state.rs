@@ -17,12 +17,22 @@ pub(crate) struct Container {
     /// The last inspection, and when it began. Time passes for a container only by inspections, so nothing
     /// changes while the engine is unreachable.
     last: Option<(Inspection, Instant)>,
-    /// The last event of each signal, and of [`DIED`].
+    /// The last event of each signal, of [`DIED`] and of [`STOPPED`].
     marks: BTreeMap<u8, Mark>,
     /// When an inspection first found that the current run has ended.
     ended: Option<Instant>,
     /// The services of its settings. `None`: unknown, because a container has ports only while it runs.
     offer: Option<Offer>,
+    verdict: Option<Verdict>,
+}
+
+/// The last result of a run's `HEALTHCHECK`. When Docker restarts with live-restore, it calls each running container
+/// `starting` until its next probe, and has usually lost the log of probes. So the agent remembers and saves this.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Verdict {
+    /// When the run began.
+    pub(crate) started: EngineTime,
+    pub(crate) is_healthy: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +42,15 @@ struct Mark {
 }
 
 impl Container {
+    /// A container that had services before the agent started.
+    pub(super) fn remembered(verdict: Option<Verdict>) -> Self {
+        Self { verdict, ..Self::default() }
+    }
+
+    pub(crate) const fn verdict(&self) -> Option<Verdict> {
+        self.verdict
+    }
+
     pub(crate) fn inspection(&self) -> Option<&Inspection> {
         self.last.as_ref().map(|it| &it.0)
     }
@@ -55,13 +74,17 @@ impl Container {
             (State::Stopping, _) => ("stopping", "is stopping".into()),
             _ if self.stopping_until().is_some() => ("stopping", "is stopping".into()),
             (State::Paused, _) => ("paused", "is paused".into()),
-            (State::Running, Some(Health::Starting)) => {
+            (State::Running, Some(Health::Starting))
+                if self.verdict.is_none_or(|it| !it.is_healthy) =>
+            {
                 ("starting", "has not passed its HEALTHCHECK yet".into())
             }
             (State::Running, Some(Health::Unhealthy(why))) => {
                 ("unhealthy", format!("fails its HEALTHCHECK: {why}"))
             }
-            (State::Running, Some(Health::Healthy)) => ("healthy", "passes its HEALTHCHECK".into()),
+            (State::Running, Some(Health::Healthy | Health::Starting)) => {
+                ("healthy", "passes its HEALTHCHECK".into())
+            }
             (State::Running, None) => ("running", "is running".into()),
         };
         let status =
@@ -72,11 +95,16 @@ impl Container {
         ))
     }
 
-    /// The container has got a signal, or has [`DIED`].
+    /// The container has got a signal, has [`DIED`] or was [`STOPPED`].
     pub(super) fn mark(&mut self, now: Instant, signal: u8, at: EngineTime) {
         if self.marks.get(&signal).is_none_or(|it| it.at <= at) {
             self.marks.insert(signal, Mark { at, received: now });
         }
+    }
+
+    /// When the run began that the agent knew of at this time. `None`: a later inspection may have found another.
+    pub(super) fn run_known_at(&self, at: Instant) -> Option<EngineTime> {
+        self.last.as_ref().filter(|it| it.1 <= at).map(|it| it.0.started)
     }
 
     /// Takes over an inspection that began at `since`. If the container uses the networks of another one, `owner`
@@ -94,7 +122,7 @@ impl Container {
         if bug!(E06) && inspection.state == State::Running {
             self.marks.clear();
         }
-        // Podman's events name no signal, but it has this state.
+        // Podman has this state until 5.5.
         if inspection.state == State::Stopping {
             self.mark(since, KILL, inspection.started);
         }
@@ -105,6 +133,7 @@ impl Container {
             Some(Some(owner)) => owner.inspection().map(Some),
         };
         let offer = place.filter(|_| is_up).map(|it| label::offer(&inspection, it, host));
+        self.verdict = self.judge(&inspection);
         self.last = Some((inspection, since));
         // A container loses its addresses while it stops. Those of an earlier run are wrong in any case.
         let keeps_offer = is_same_run && self.offer.is_some() && self.stopping_until().is_some();
@@ -123,18 +152,33 @@ impl Container {
         if self.is_alive() { self.stopping_until() } else { self.failed_until(keep_failed) }
     }
 
+    fn judge(&self, inspection: &Inspection) -> Option<Verdict> {
+        // Without the time of its start, a run cannot be told from the next.
+        let started = Some(inspection.started).filter(|it| *it != EngineTime::default())?;
+        let known = self.verdict.filter(|it| it.started == started).map(|it| it.is_healthy);
+        let is_healthy = match inspection.health.as_ref()? {
+            Health::Healthy => true,
+            Health::Unhealthy(_) => false,
+            // The log may be older than what the agent has seen.
+            Health::Starting if known == Some(false) => false,
+            Health::Starting => inspection.is_healthy_in_log.or(known)?,
+        };
+        Some(Verdict { started, is_healthy })
+    }
+
     /// A program may ignore its stop signal, so the mark ends after some time.
     fn stopping_until(&self) -> Option<Instant> {
         let (_, seen) = self.last.as_ref()?;
         self.mark_ends(&[DIED, KILL, self.stop_signal()]).filter(|it| seen < it)
     }
 
-    /// A run that has failed without a stop signal stays visible, so that alerts can fire.
+    /// A run that has failed without a request to stop stays visible, so that alerts can fire.
     fn failed_until(&self, keep_failed: Duration) -> Option<Instant> {
         let ((inspection, seen), ended) = self.last.as_ref().zip(self.ended)?;
         let is_clean =
             [0, 128 + i64::from(self.stop_signal())].map(State::Exited).contains(&inspection.state);
-        let was_asked = self.mark_ends(&[KILL, self.stop_signal()]).is_some_and(|it| ended < it);
+        let was_asked =
+            self.mark_ends(&[KILL, STOPPED, self.stop_signal()]).is_some_and(|it| ended < it);
         Some(ended + keep_failed).filter(|it| !is_clean && !was_asked && seen < it)
     }
 
@@ -159,9 +203,11 @@ impl Container {
     }
 }
 
-/// Stands for the end of the process among the marks. No signal has this number.
+/// Stand for the end of the process and of a stop among the marks. No signal has these numbers.
 pub(super) const DIED: u8 = 0;
-const KILL: u8 = 9;
+pub(super) const STOPPED: u8 = u8::MAX;
+
+pub(super) const KILL: u8 = 9;
 const TERM: u8 = 15;
 
 /// The engines' default for the time between the stop signal and SIGKILL.

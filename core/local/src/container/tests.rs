@@ -11,7 +11,7 @@ pub(crate) fn inspection(changes: &[(&str, Value)]) -> Inspection {
         "Name": "/shop",
         "State": { "Status": "running", "ExitCode": 0, "StartedAt": "1970-01-01T00:00:01.5Z", "Health": null },
         "Config": { "Image": "hub:5000/team/web:1.2", "Labels": null, "Env": null, "ExposedPorts": null,
-            "StopSignal": null, "StopTimeout": null },
+            "Healthcheck": null, "StopSignal": null, "StopTimeout": null },
         "HostConfig": { "NetworkMode": "default" },
         "NetworkSettings": {
             "Ports": { "80/tcp": [{ "HostIp": "::", "HostPort": "32001" }, { "HostIp": "0.0.0.0", "HostPort": "32000" }] },
@@ -110,6 +110,56 @@ fn a_port_wins_over_a_label_which_wins_over_a_variable_and_only_labels_are_metad
     assert!(!format!("{:?}", inspection(&changes)).contains("secret"));
     let udp = service(&[labels("NAME=dns"), (PORTS, json!({ "53/udp": [{ "HostPort": "53" }] }))]);
     assert_eq!((&*udp.id, udp.tags), ("n1:shop:53:udp", vec!["udp".into()]));
+}
+
+#[test]
+fn a_udp_port_has_its_own_id_and_settings_and_is_never_the_target_of_a_check() {
+    // Published ports have a number after the colon. The services are written as `id name check`.
+    let cases = [
+        ("53/tcp:1 53/udp:2", "NAME=d", "n1:shop:53 d-53 | n1:shop:53:udp d-53"),
+        ("53/tcp:1 53/udp:2", "53_NAME=d 53_ID=x", "x d | x:udp d"),
+        ("53/tcp:1 53/udp:2", "NAME=d ID=x 53_UDP_ID=y", "x d-53 | y d-53"),
+        ("53/tcp 53/udp:2", "NAME=d ID=x", "x d"),
+        ("53/tcp:1 53/udp:2", "53_NAME=d ID=x 53_udp_IGNORE=1", "x d"),
+        ("53/tcp:1 53/udp:2", "53_TCP_NAME=d", "n1:shop:53 d"),
+        ("53/tcp:1 53/udp:2", "53_NAME=d 53_UDP_NAME=u ID=x", "x d | x:udp u"),
+        ("53/tcp", "53_UDP_NAME=u NETWORK=bridge", "n1:shop:53:udp u"),
+        (
+            "53/tcp:1 53/udp:2",
+            "53_NAME=d ID=x 53_CHECK_TCP=1",
+            "x d 10.0.0.1:1 | x:udp d 10.0.0.1:1",
+        ),
+        ("53/tcp:5 53/udp:5", "53_NAME=d ID=x CHECK_GRPC=1", "x d 10.0.0.1:5 | x:udp d 10.0.0.1:5"),
+        ("53/tcp:1 53/udp:2", "53_NAME=d ID=x 53_TCP_CHECK_TCP=1", "x d 10.0.0.1:1 | x:udp d"),
+        (
+            "53/udp:2",
+            "NAME=d ID=x CHECK_HTTP=/",
+            "x d | port 53: a UDP port gets no check over TCP",
+        ),
+        (
+            "53/udp 80/tcp",
+            "53_NAME=d ID=x CHECK_TCP=1 NETWORK=bridge",
+            "x d | port 53: a UDP port gets no check over TCP",
+        ),
+        ("53/udp 80/tcp", "53_NAME=d ID=x 53_CHECK_TCP=1 NETWORK=bridge", "x d 172.17.0.2:53"),
+    ];
+    for (ports, pairs, want) in cases {
+        let port = |it: &'static str| match it.split_once(':') {
+            Some((name, outer)) => (name, json!([{ "HostPort": outer }])),
+            None => (it, Value::Null),
+        };
+        let container = inspection(&[labels(pairs), (PORTS, ports.split(' ').map(port).collect())]);
+        let offer = label::offer(&container, Some(&container), &host(Config::default()));
+        let mut found = Vec::new();
+        for it in offer.services {
+            let checks = it.checks.into_iter().map(|it| it.http + &it.tcp + &it.grpc);
+            found.push([it.id, it.name].into_iter().chain(checks).collect::<Vec<_>>().join(" "));
+        }
+        found.extend(offer.problems.iter().map(|it| it.split(',').next().unwrap().to_owned()));
+        assert_eq!(found.join(" | "), want, "{ports} {pairs}");
+    }
+    let meta = service(&[labels("NAME=a 80_TCP_MODE=fast")]).meta;
+    assert_eq!(meta, [("tcp_mode".into(), "fast".into())].into());
 }
 
 #[test]
@@ -231,15 +281,19 @@ fn an_inspection_has_the_state_and_the_stop_signal_in_each_spelling() {
 
 #[test]
 fn events_of_docker_and_podman_are_read() {
+    // The comments name the senders, in the folder `daemon` of moby and in `libpod` of Podman.
     let cases = [
-        ("container", "kill", Some(Action::Signalled(15))),
-        ("container", "died", Some(Action::Died)),
-        ("container", "destroy", Some(Action::Removed)),
-        ("container", "health_status", Some(Action::Changed)),
-        ("container", "health_status: healthy", Some(Action::Changed)),
-        ("network", "disconnect", Some(Action::Changed)),
-        ("network", "destroy", None),
-        ("container", "exec_die", None),
+        ("container", "kill", Some(Action::Signalled(15))), // daemon/kill.go
+        ("container", "die", Some(Action::Died)),           // daemon/monitor.go
+        ("container", "died", Some(Action::Died)),          // libpod/events.go
+        ("container", "stop", Some(Action::Stopped)), // daemon/stop.go, libpod/container_internal.go
+        ("container", "destroy", Some(Action::Removed)), // daemon/delete.go
+        ("container", "remove", Some(Action::Removed)), // libpod/runtime_ctr.go
+        ("container", "health_status", Some(Action::Changed)), // libpod/healthcheck.go
+        ("container", "health_status: healthy", Some(Action::Changed)), // daemon/health.go
+        ("network", "disconnect", Some(Action::Changed)), // daemon/container_operations.go
+        ("network", "destroy", None),                 // daemon/network.go
+        ("container", "exec_die", None),              // daemon/monitor.go
     ];
     for (kind, action, want) in cases {
         let line = |id: &str| {
@@ -250,6 +304,9 @@ fn events_of_docker_and_podman_are_read() {
         assert_eq!(Event::from_json(line("ab").as_bytes()), want, "{action}");
         assert_eq!(Event::from_json(line("../info").as_bytes()), None);
     }
+    // Podman names no signal (libpod/container_api.go).
+    let kill = Event::from_json(br#"{"Type":"container","Action":"kill","Actor":{"ID":"ab"}}"#);
+    assert_eq!(kill.unwrap().action, Action::Changed);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tribune_state::Status;
 use super::LocalServices;
 use crate::check::{CheckSource, LocalCheck, truncate};
 use crate::container::engine::Report;
-use crate::container::{Container, Containers, Notice, Summary};
+use crate::container::{Container, Containers, Notice, Summary, Verdict};
 use crate::definition::{CheckDefinition, ServiceDefinition};
 use crate::output::{CatalogRows, ChangeSeq, CheckOutcome, Event, Output};
 use crate::persist::{self, ContainerService};
@@ -27,6 +27,8 @@ pub(super) struct Registrar {
     held: BTreeMap<String, Vec<ServiceDefinition>>,
     /// The container that has registered a service last.
     holders: BTreeMap<String, String>,
+    /// The health of each container, as the files of its services have it.
+    verdicts: BTreeMap<String, Verdict>,
     /// The containers that wait for the id of another one.
     blocked: BTreeSet<String>,
     /// The problems of each container that has any.
@@ -50,6 +52,7 @@ impl Registrar {
             ),
             held: BTreeMap::new(),
             holders: BTreeMap::new(),
+            verdicts: BTreeMap::new(),
             blocked: BTreeSet::new(),
             problems: BTreeMap::new(),
             refusals: BTreeMap::new(),
@@ -155,7 +158,7 @@ impl LocalServices {
 
     /// Registers a service from before the restart. Returns `false` if its file is of no more use.
     pub(super) fn restore_container(&mut self, now: Instant, saved: ContainerService) -> bool {
-        let ContainerService { container, boot_id, service } = saved;
+        let ContainerService { container, boot_id, service, verdict } = saved;
         let id = service.id.clone();
         if self.tables.services.contains_key(&id) || bug!(E05) {
             return false;
@@ -170,7 +173,8 @@ impl LocalServices {
         };
         let is_restored = self.put_container_service(now, &service).is_ok();
         if is_restored {
-            registrar.containers.remember(&container);
+            registrar.containers.remember(&container, verdict);
+            registrar.verdicts.extend(verdict.map(|it| (container.clone(), it)));
             registrar.holders.insert(id, container.clone());
             registrar.held.entry(container).or_default().push(service);
         }
@@ -198,6 +202,21 @@ impl LocalServices {
                 content.map(persist::container),
             );
         }
+    }
+
+    fn save_container_service(
+        &mut self,
+        registrar: &Registrar,
+        id: &str,
+        service: &ServiceDefinition,
+    ) {
+        let saved = ContainerService {
+            container: id.to_owned(),
+            boot_id: registrar.containers.config().boot_id.clone(),
+            service: service.clone(),
+            verdict: registrar.containers.get(id).and_then(Container::verdict),
+        };
+        self.save_container_file(&service.id, Some(&saved));
     }
 
     /// Applies `change`, and then makes the tables agree with the containers.
@@ -234,6 +253,7 @@ impl LocalServices {
         let mut old = registrar.held.remove(id).unwrap_or_default();
         let container = registrar.containers.get(id);
         let condition = container.and_then(Container::condition);
+        let verdict = container.and_then(Container::verdict);
         let offer = container.filter(|it| it.is_alive()).and_then(Container::offer).cloned();
         let mut problems = offer.as_ref().map(|it| it.problems.clone()).unwrap_or_default();
         let mut new = Vec::new();
@@ -259,6 +279,10 @@ impl LocalServices {
                 registrar.refusals.remove(&service.id);
             }
         }
+        if registrar.verdicts.remove(id) != verdict {
+            new.iter().for_each(|it| self.save_container_service(registrar, id, it));
+        }
+        registrar.verdicts.extend(verdict.map(|it| (id.to_owned(), it)));
         if let Some((_, outcome)) = condition {
             new.iter().for_each(|it| self.set_container_status(now, &it.id, &outcome));
         }
@@ -303,10 +327,7 @@ impl LocalServices {
             .map_err(|why| format!("the service {:?}: {why}", service.id))?;
         if !(is_own && is_unchanged) {
             registrar.holders.insert(service.id.clone(), id.to_owned());
-            let boot_id = registrar.containers.config().boot_id.clone();
-            let saved =
-                ContainerService { container: id.to_owned(), boot_id, service: service.clone() };
-            self.save_container_file(&service.id, Some(&saved));
+            self.save_container_service(registrar, id, service);
             self.event(Event::Container(Notice::Registered {
                 container: registrar.name_of(id).to_owned(),
                 service: service.id.clone(),

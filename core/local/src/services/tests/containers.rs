@@ -1,4 +1,15 @@
 //! Tests of the services of containers, with an engine that answers at once.
+//!
+//! The engine is Docker, unless a test says otherwise. Its events come from these files of moby:
+//!
+//! | Action | Event | Sender |
+//! | --- | --- | --- |
+//! | `Changed` | `start`, `health_status` | `daemon/start.go`, `daemon/health.go` |
+//! | `Signalled` | `kill` | `daemon/kill.go` |
+//! | `Died` | `die` | `daemon/monitor.go` |
+//! | `Removed` | `destroy` | `daemon/delete.go` |
+//!
+//! Podman sends `start`, `die` and `stop` in `libpod/container_internal.go`.
 
 use serde_json::{Value, json};
 
@@ -11,12 +22,26 @@ struct Machine {
     agent: TestAgent,
     containers: BTreeMap<String, Inspection>,
     is_engine_up: bool,
+    is_podman: bool,
+    /// The container that Podman is stopping.
+    stopping: Option<&'static str>,
 }
 
 impl Machine {
     fn new() -> Self {
-        let mut this =
-            Self { agent: TestAgent::new(), containers: BTreeMap::new(), is_engine_up: true };
+        let mut this = Self {
+            agent: TestAgent::new(),
+            containers: BTreeMap::new(),
+            is_engine_up: true,
+            is_podman: false,
+            stopping: None,
+        };
+        this.restart("boot");
+        this
+    }
+
+    fn podman() -> Self {
+        let mut this = Self { is_podman: true, ..Self::new() };
         this.restart("boot");
         this
     }
@@ -38,8 +63,16 @@ impl Machine {
 
     /// Changes a container, and sends an event about it.
     fn set(&mut self, id: &str, action: Action, changes: &[(&str, Value)]) {
+        self.put(id, changes);
+        self.send(id, action, EngineTime(i64::MAX));
+    }
+
+    fn put(&mut self, id: &str, changes: &[(&str, Value)]) {
         self.containers.insert(id.into(), Inspection { name: id.into(), ..inspection(changes) });
-        let event = engine::Event { id: id.into(), action, at: EngineTime(i64::MAX) };
+    }
+
+    fn send(&mut self, id: &str, action: Action, at: EngineTime) {
+        let event = engine::Event { id: id.into(), action, at };
         self.agent.local.on_engine(self.agent.now, Report::Event(event));
         self.advance(1);
     }
@@ -49,18 +82,23 @@ impl Machine {
             self.agent.drain_outputs();
             self.agent.advance(1);
             while let Some(request) = self.agent.engine.pop() {
-                let listed = self
-                    .containers
-                    .keys()
-                    .map(|id| Listed { id: id.clone(), networks: BTreeMap::new() });
+                let listed = self.containers.keys().map(|id| Listed {
+                    id: id.clone(),
+                    networks: BTreeMap::new(),
+                    is_stopping: self.stopping == Some(id.as_str()),
+                });
                 let report = match request {
                     Request::Connect { connection } if self.is_engine_up => {
-                        Report::Connected { connection }
+                        Report::Connected { connection, is_podman: self.is_podman }
                     }
                     Request::Connect { connection } => {
                         Report::Lost { connection, reason: "down".into() }
                     }
                     Request::List => Report::Listed(Ok(listed.collect())),
+                    Request::ListStopping => {
+                        assert!(self.is_podman, "Docker refuses this filter");
+                        Report::ListedStopping(Ok(listed.collect()))
+                    }
                     Request::Inspect { id } => Report::Inspected {
                         result: Ok(self.containers.get(&id).cloned().map(Box::new)),
                         id,
@@ -101,22 +139,101 @@ fn a_container_is_critical_from_its_stop_signal_until_it_leaves_or_ignores_it() 
     assert_eq!(machine.catalog(), "container:w=critical");
     machine.advance(60);
     assert_eq!(machine.catalog(), "container:w=passing");
-    machine.set("a", Action::Signalled(9), &exited(137));
+    machine.set("a", Action::Signalled(9), &web);
+    machine.set("a", Action::Died, &exited(137));
     assert_eq!((machine.catalog(), machine.agent.files.len()), (String::new(), 0));
 }
 
+/// A running container whose `HEALTHCHECK` has this status. Its run began at the second `started`. The log has
+/// a probe for each second from 10 on, with these exit codes.
+fn probed(status: &str, started: u8, codes: &[u8]) -> [(&'static str, Value); 3] {
+    let time = |second: u8| json!(format!("2027-01-01T00:00:{second:02}.5Z"));
+    let probe = |(at, code): (u8, &u8)| json!({ "Start": time(at), "ExitCode": code });
+    let log: Value = (10..).zip(codes).map(probe).collect();
+    let health = json!({ "Status": status, "Log": log });
+    [labels("NAME=web ID=w"), ("/State/Health", health), ("/State/StartedAt", time(started))]
+}
+
+/// A restored container is `starting`, and no event says so (`daemon/daemon.go`). Its log is that of the last change of
+/// its state, because probes are not written to the disk (`daemon/health.go`).
 #[test]
-fn a_container_that_podman_kills_after_its_stop_timeout_has_not_crashed() {
-    let mut machine = Machine::new();
-    machine.set("a", Action::Changed, &[labels("NAME=web ID=w")]);
-    machine.set(
-        "a",
-        Action::Changed,
-        &[labels("NAME=web ID=w"), ("/State/Status", json!("stopping"))],
-    );
+fn a_run_keeps_its_health_when_docker_restarts_even_if_the_agent_restarts_too() {
+    // What the agent has seen of the run that began at 1, and then the run and the log after the restart.
+    let cases: [(_, _, &[u8], _); 11] = [
+        ("starting healthy", 1, &[], "passing"),
+        ("starting healthy", 1, &[0, 1, 1], "passing"),
+        ("starting healthy", 1, &[0, 1, 1, 1], "critical"),
+        ("starting healthy", 20, &[], "critical"),
+        ("starting healthy", 20, &[0], "critical"),
+        ("healthy unhealthy", 1, &[0], "critical"),
+        ("starting", 1, &[], "critical"),
+        ("", 1, &[1, 0, 1], "passing"),
+        ("", 1, &[0, 1, 1, 1], "critical"),
+        ("", 11, &[0, 1], "critical"),
+        ("", 1, &[], "critical"),
+    ];
+    for (seen, started, log, want) in cases {
+        for restarts_agent in [false, true] {
+            let mut machine = Machine::new();
+            for status in seen.split_whitespace() {
+                machine.set("a", Action::Changed, &probed(status, 1, &[]));
+            }
+            machine.put("a", &probed("starting", started, log));
+            if restarts_agent {
+                machine.restart("boot");
+            }
+            machine.advance(LIST_INTERVAL.as_secs());
+            let case = format!("{seen:?} {started} {log:?} {restarts_agent}");
+            assert_eq!(machine.catalog(), format!("container:w={want}"), "{case}");
+            machine.set("a", Action::Changed, &probed("unhealthy", started, log));
+            assert_eq!(machine.catalog(), "container:w=critical", "{case}");
+        }
+    }
+}
+
+/// The first event of a stop is `die` or `stop`, and `stop` is left out if the process is found dead before it
+/// (`libpod/container_internal.go`). Since 5.6, an inspection says `running` (`pkg/api/handlers/compat/containers.go`).
+#[test]
+fn a_container_that_podman_stops_is_critical_within_seconds_and_has_not_crashed() {
+    for status in ["stopping", "running"] {
+        let mut machine = Machine::podman();
+        machine.set("a", Action::Changed, &[labels("NAME=web ID=w")]);
+        machine.set("b", Action::Changed, &[labels("NAME=web ID=x")]);
+        machine.put("a", &[labels("NAME=web ID=w"), ("/State/Status", json!(status))]);
+        machine.stopping = Some("a");
+        machine.advance(1);
+        for _ in 0..60 {
+            machine.advance(1);
+            assert_eq!(machine.catalog(), "container:w=critical container:x=passing", "{status}");
+        }
+        machine.stopping = None;
+        machine.set("a", Action::Died, &exited(137));
+        assert_eq!(machine.catalog(), "container:x=passing", "{status}");
+    }
+}
+
+#[test]
+fn the_run_after_a_restart_by_podman_passes() {
+    let mut machine = Machine::podman();
+    machine.set("a", Action::Changed, &probed("healthy", 1, &[]));
+    machine.stopping = Some("a");
+    machine.advance(2);
     assert_eq!(machine.catalog(), "container:w=critical");
-    machine.set("a", Action::Died, &exited(137));
-    assert_eq!(machine.catalog(), "");
+    machine.stopping = None;
+    machine.set("a", Action::Changed, &probed("healthy", 20, &[]));
+    assert_eq!(machine.catalog(), "container:w=passing");
+}
+
+#[test]
+fn the_event_of_a_stop_ends_a_crash_only_of_its_own_run() {
+    for (at, want) in [(2_000_000_000, ""), (1_000_000_000, "container:w=critical")] {
+        let mut machine = Machine::podman();
+        machine.set("a", Action::Changed, &[labels("NAME=web ID=w")]);
+        machine.set("a", Action::Died, &exited(137));
+        assert_eq!(machine.catalog(), "container:w=critical");
+        machine.send("a", Action::Stopped, EngineTime(at));
+        assert_eq!(machine.catalog(), want);
+    }
 }
 
 #[test]

@@ -174,3 +174,50 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
     two.wait_until_ready();
     eventually("the query fails over again", || found_where(&client, "pf") == there());
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn only_an_answer_that_depends_on_the_clients_subnet_is_limited_to_it() {
+    let server = Agent::durable();
+    let client =
+        Agent::start_as("c1", &["-bind=127.0.0.1", &format!("-retry-join={}", server.lan)]);
+    for n in 1..=2 {
+        let node =
+            format!(r#"{{"Node":"w{n}","Address":"10.{n}.0.0","Service":{{"Service":"web"}}}}"#);
+        assert_eq!(server.put("/v1/catalog/register", node).status, 200);
+    }
+    create(&server, r#"{"Name":"near","Service":{"Service":"web","Near":"_ip"}}"#);
+    create(&server, r#"{"Name":"own","Service":{"Service":"web","Near":"_agent"}}"#);
+    // The body of the option: the family, the lengths of the prefix and of the scope, and the prefix.
+    let ask = |agent: &Agent, name: &str, subnet: &[u8]| {
+        let mut packet = dns::with_edns(dns::question(&format!("{name}.consul")), 1232);
+        let len = subnet.len() as u8;
+        packet.pop();
+        packet.extend([len + 4, 0, 8, 0, len].iter().chain(subnet));
+        let answer = agent.dns(&packet);
+        assert_eq!(dns::answer_count(&answer), 2, "{name}");
+        (dns::addresses(&answer)[0].octets()[1], answer[answer.len() - subnet.len() + 3])
+    };
+    let check_near = |agent: &Agent| {
+        for n in 1..=2 {
+            assert_eq!(ask(agent, "near.query", &[0, 1, 24, 0, 10, n, 0]), (n, 24));
+        }
+    };
+    for agent in [&server, &client] {
+        eventually("the name resolves", || resolved(agent, "web.service.consul").1 == 2);
+        check_near(agent);
+        let cases: [(_, &[u8], _); 5] = [
+            ("near.query", &[0, 1, 16, 0, 10, 9], 16),
+            ("near.query", &[0, 2, 32, 0, 0xfd, 0, 0, 1], 32),
+            ("near.query", &[0, 1, 0, 0], 0),
+            ("own.query", &[0, 1, 24, 0, 10, 1, 0], 0),
+            ("web.service", &[0, 1, 24, 0, 10, 1, 0], 0),
+        ];
+        for (name, subnet, scope) in cases {
+            assert_eq!(ask(agent, name, subnet).1, scope, "{name} {subnet:?}");
+        }
+    }
+    // The client agent repeats the last answer of each subnet.
+    drop(server);
+    check_near(&client);
+}

@@ -354,6 +354,7 @@ fn of_query(
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }
+    answer.depends_on_client = resolved.is_near_client();
     let candidates =
         &mut execution.draw(found, zone.snapshot, zone.coordinates, order).map(Candidate::of);
     let ttl = query_ttl(zone, &found.service.service, &found.dns_ttl);

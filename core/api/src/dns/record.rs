@@ -70,6 +70,8 @@ pub struct Answer {
     pub elsewhere: Option<Elsewhere>,
     /// Whether records are missing because of a limit.
     pub truncated: bool,
+    /// Whether the address of the client decides the order of the records.
+    pub depends_on_client: bool,
     /// The requested records, in random order.
     pub answers: Vec<Record>,
     /// The records of the zone itself.

@@ -364,7 +364,9 @@ pub(super) fn write(
 
     if let Some(edns) = &client.edns {
         let rcode_high = if client.version_unknown { BADVERS_HIGH } else { 0 };
-        writer.opt(edns.len_max, rcode_high, edns.dnssec_ok, edns.subnet.as_deref());
+        let scoped = edns.subnet.as_deref().filter(|_| answer.depends_on_client).map(with_scope);
+        let subnet = scoped.as_deref().or(edns.subnet.as_deref());
+        writer.opt(edns.len_max, rcode_high, edns.dnssec_ok, subnet);
     }
     // The truncation bit asks the client to repeat the question over TCP, so it is only for UDP.
     let may_truncate = config.enable_truncate || is_empty;
@@ -471,12 +473,21 @@ pub(super) fn write_name(name: &Name, text: &mut String) {
     }
 }
 
-/// Returns the body of the client subnet option for the response. Its scope is zero, because the answer does
-/// not depend on the client's subnet.
+/// Returns the body of the client subnet option for the response. Its scope is zero, so resolvers may give the
+/// answer to all their clients.
 fn subnet_response(option: &EdnsOption) -> Option<Vec<u8>> {
     let EdnsOption::Subnet(subnet) = option else { return None };
     let response = ClientSubnet::new(subnet.addr(), subnet.source_prefix(), 0);
     Vec::try_from(&response).ok()
+}
+
+/// Returns the body of a client subnet option that limits the answer to the subnet in it (RFC 7871, section 7.2.1).
+fn with_scope(subnet: &[u8]) -> Vec<u8> {
+    let mut scoped = subnet.to_vec();
+    if let [_, _, source_prefix, scope_prefix, ..] = &mut scoped[..] {
+        *scope_prefix = *source_prefix;
+    }
+    scoped
 }
 
 fn subnet_addr(option: &EdnsOption) -> Option<IpAddr> {

@@ -91,6 +91,11 @@ impl<'a> Resolved<'a> {
     pub(crate) fn query(&self) -> &PreparedQuery {
         &self.0
     }
+
+    /// Whether the query sorts by the distance from the client's address.
+    pub(crate) fn is_near_client(&self) -> bool {
+        self.0.service.near == IP
+    }
 }
 
 impl Execution {

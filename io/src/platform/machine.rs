@@ -88,9 +88,33 @@ pub fn process_identity(pid: u64) -> String {
 /// The share of the machine's memory that is not available, in percent. A container sees that of its host.
 #[doc(hidden)]
 pub fn memory_use() -> io::Result<f64> {
-    let info = read_proc("meminfo").filter(|it| it.contains("MemAvailable"));
-    let info = info.ok_or_else(|| io::Error::other("/proc/meminfo does not tell"))?;
-    Ok(memory_percent(&info))
+    memory_use_in(&read("meminfo"), &read("spl/kstat/zfs/arcstats"))
+}
+
+fn memory_use_in(info: &str, arc_stats: &str) -> io::Result<f64> {
+    let bytes = |name| {
+        let kib = field(info, name).split(' ').next().and_then(|it| it.parse::<u64>().ok());
+        let missing = || io::Error::other("/proc/meminfo lacks the total or the available size");
+        kib.map(|it| it << 10).ok_or_else(missing)
+    };
+    let (total, available) = (bytes("MemTotal")?, bytes("MemAvailable")?);
+    if total == 0 {
+        return Err(io::Error::other("/proc/meminfo gives it no size"));
+    }
+    let used = total.saturating_sub(available);
+    // A greater cache is that of the host, while LXC shows only the memory of a container.
+    let cache = reclaimable_arc(arc_stats).filter(|it| *it <= used);
+    Ok(percent(used - cache.unwrap_or(0), total))
+}
+
+/// The bytes that the cache of ZFS gives back on demand. Linux does not count them as available.
+fn reclaimable_arc(stats: &str) -> Option<u64> {
+    // A line has a name, a type and a value.
+    let value = |name| {
+        let line = stats.lines().find(|it| it.split_whitespace().next() == Some(name))?;
+        line.split_whitespace().nth(2)?.parse::<u64>().ok()
+    };
+    value("size")?.checked_sub(value("c_min")?)
 }
 
 /// The used share of the space or of the inodes of a file system, whichever is greater, in percent.
@@ -100,12 +124,10 @@ pub fn disk_use(path: &Path) -> io::Result<f64> {
     if disk.f_blocks == 0 {
         return Err(io::Error::other("its file system has no size"));
     }
+    if disk.f_blocks <= disk.f_bfree && disk.f_bavail == 0 {
+        return Err(io::Error::other("its file system reports neither used nor available space"));
+    }
     Ok(space_percent(&disk).max(inodes_percent(&disk)))
-}
-
-fn memory_percent(info: &str) -> f64 {
-    let total = number(info, "MemTotal");
-    percent(total.saturating_sub(number(info, "MemAvailable")), total)
 }
 
 /// As in `df`, the blocks that are reserved for root do not count.
@@ -123,7 +145,7 @@ fn memory(info: &str) -> Value {
     let (total, available) = (bytes("MemTotal"), bytes("MemAvailable"));
     let used = total.saturating_sub(available);
     let mut memory = json!({
-        "total": total, "available": available, "used": used, "usedPercent": memory_percent(info),
+        "total": total, "available": available, "used": used, "usedPercent": percent(used, total),
         "free": bytes("MemFree"),
     });
     for name in
@@ -214,4 +236,28 @@ fn the_formats_of_the_kernel_are_read() {
         0 < own.memory_used && own.memory_used < own.memory_mapped && 0 < own.open_files,
         "{own:?}"
     );
+}
+
+#[test]
+fn the_cache_of_zfs_is_available_above_its_minimum_and_a_missing_field_is_an_error() {
+    let info = "MemTotal:   100 kB\nMemAvailable: 10 kB";
+    // The format is that of `module/os/linux/spl/spl-kstat.c` in OpenZFS.
+    let arc = |size: u64, min: u64| {
+        format!("name  type data\nc_min  4  {}\nl2_size  4  7\nsize  4  {}", min << 10, size << 10)
+    };
+    let cases = [
+        (info, arc(60, 5), Some("35")),
+        (info, arc(60, 70), Some("90")),
+        (info, arc(600, 5), Some("90")),
+        (info, "size  4  61440".into(), Some("90")),
+        (info, String::new(), Some("90")),
+        ("MemTotal: 100 kB\nMemAvailable: 0 kB", String::new(), Some("100")),
+        ("MemAvailable: 10 kB", String::new(), None),
+        ("MemTotal: 0 kB\nMemAvailable: 0 kB", String::new(), None),
+        ("MemTotal: 100 kB\nMemAvailable:", String::new(), None),
+    ];
+    for (info, stats, want) in cases {
+        let found = memory_use_in(info, &stats).ok().map(|it| it.to_string());
+        assert_eq!(found.as_deref(), want, "{info} {stats}");
+    }
 }

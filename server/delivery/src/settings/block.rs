@@ -110,8 +110,23 @@ impl Block {
     }
 
     /// Takes `"min:max"` or a block. The maximum is four times the minimum by default.
+    ///
+    /// Without a minimum above zero, there is no such setting, as in consul-template. But a wait that is switched off
+    /// or is all zero exempts a template from the general one.
     pub(super) fn wait(&mut self) -> Taken<Wait> {
-        let (min, max) = if self.is_text("wait") {
+        let is_block = self.members.get("wait").is_some_and(|it| it.is_object() || it.is_array());
+        let (min, max) = if is_block {
+            let mut block = self.block("wait")?;
+            let is_on = block.flag("enabled")? != Some(false);
+            let (min, max) = (block.duration("min")?, block.duration("max")?);
+            block.finish("", &mut Vec::new())?;
+            match min {
+                _ if !is_on => return Ok(Some(Wait::default())),
+                // consul-template accepts a lower maximum in a block, and then waits for the minimum.
+                Some(min) => (min, max.map(|it| it.max(min))),
+                None => return Ok(None),
+            }
+        } else {
             let parse = |it: &str| duration::parse(it.trim()).ok();
             let both = self.parsed("wait", "min[:max], such as \"2s:10s\"", |it| {
                 match it.split_once(':') {
@@ -119,21 +134,14 @@ impl Block {
                     None => Some((parse(it)?, None)),
                 }
             });
-            both?.unwrap_or_default()
-        } else if self.has("wait") {
-            let mut block = self.block("wait")?;
-            let is_on = block.flag("enabled")? != Some(false);
-            let both = (block.duration("min")?.unwrap_or_default(), block.duration("max")?);
-            block.finish("", &mut Vec::new())?;
-            if is_on { both } else { Default::default() }
-        } else {
-            return Ok(None);
+            let Some(both) = both? else { return Ok(None) };
+            both
         };
         let max = max.unwrap_or_else(|| min.saturating_mul(4));
         if max < min {
             return Err(self.error("wait", "the maximum is less than the minimum"));
         }
-        Ok(Some(Wait { min, max }))
+        Ok((!min.is_zero() || max.is_zero()).then_some(Wait { min, max }))
     }
 
     /// A missing block is empty.
@@ -178,4 +186,27 @@ fn plain(value: Value) -> Option<String> {
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
+}
+
+#[test]
+fn a_wait_without_a_minimum_leaves_the_general_one_unless_it_is_switched_off() {
+    let cases = [
+        (r#"wait = "2s""#, Some((2, 8))),
+        (r#"wait = "0s:5s""#, None),
+        (r#"wait { max = "10s" }"#, None),
+        ("wait {}", None),
+        (r#"wait = "0s""#, Some((0, 0))),
+        (r#"wait { enabled = false, min = "2s" }"#, Some((0, 0))),
+        (r#"wait { min = "3s", max = "0s" }"#, Some((3, 3))),
+    ];
+    let wait =
+        |text| Block::top(members(hcl::parse(text, hcl::Format::Hcl).unwrap()).unwrap()).wait();
+    for (text, want) in cases {
+        assert_eq!(
+            wait(text).unwrap().map(|it| (it.min.as_secs(), it.max.as_secs())),
+            want,
+            "{text}"
+        );
+    }
+    assert!(wait("wait = 5").unwrap_err().starts_with("wait: expected min[:max]"));
 }

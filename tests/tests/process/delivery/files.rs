@@ -246,3 +246,23 @@ fn many_keys_and_services_are_followed_over_three_connections() {
     eventually("one leaves", || place.read("out").ends_with("18 20 "));
     eventually("two streams and one for reads", || running.connections() == 3);
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_general_wait_holds_for_a_template_whose_own_has_no_minimum() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let settings = r#"wait = "1h"
+        template { source = "in", destination = "held", wait = "0s:5s" }
+        template { source = "in", destination = "exempt", wait = "0s" }"#;
+    place.write("settings", settings);
+    place.write("in", r#"{{ key "k" }}"#);
+    agent.run(&["kv", "put", "k", "1"]);
+    let _running = place.spawn("template -config=settings", &[]);
+    place.expect("held", "1");
+    for value in ["2", "3"] {
+        agent.run(&["kv", "put", "k", value]);
+        place.expect("exempt", value);
+    }
+    assert_eq!(place.read("held"), "1");
+}

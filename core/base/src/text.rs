@@ -85,6 +85,11 @@ pub fn shell_word(text: &str) -> Cow<'_, str> {
     (word + "'").into()
 }
 
+/// Whether a key has a segment `.` or `..`. Most clients remove these from a path, and so read another key.
+pub fn has_dot_segment(key: &[u8]) -> bool {
+    key.split(|it| *it == b'/').any(|it| matches!(it, b"." | b".."))
+}
+
 #[test]
 fn a_word_for_a_shell_has_quotes_and_no_control_characters() {
     let cases = [

@@ -42,7 +42,7 @@ pub use frame::{Datacenter, Frame, Section, WanServer};
 pub use health::Health;
 pub use highlight::Syntax;
 pub use history::{Event, Period};
-pub use link::{Links, form_encoded, instance_anchor, key_path, segment};
+pub use link::{Links, form_encoded, instance_anchor, key_in_path, key_path, segment};
 pub use list::{Counts, List, Order};
 pub use rollout::HaltedRollout;
 

@@ -1,6 +1,8 @@
 //! The URLs of pages.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode,
+};
 
 use crate::asset::Asset;
 use crate::frame::Section;
@@ -127,6 +129,10 @@ pub fn key_path(key: &[u8], is_followed: bool) -> String {
     if key == b"create" && !is_followed {
         return "%63reate".to_owned();
     }
+    // Browsers remove these even if they are escaped. Other keys have an escape for this sign.
+    if matches!(key, b"." | b"..") {
+        return format!("={}", ".".repeat(key.len()));
+    }
     let segments: Vec<_> = key.split(|it| *it == b'/').collect();
     let mut path = String::with_capacity(key.len());
     for (n, pair) in segments.windows(2).enumerate() {
@@ -141,6 +147,12 @@ pub fn key_path(key: &[u8], is_followed: bool) -> String {
     }
     path.extend(segments.last().into_iter().flat_map(|it| percent_encode(it, UNRESERVED)));
     path
+}
+
+/// The reverse of [`key_path`].
+pub fn key_in_path(path: &str) -> Vec<u8> {
+    let dots = path.strip_prefix('=').filter(|it| matches!(*it, "." | ".."));
+    percent_decode_str(dots.unwrap_or(path)).collect()
 }
 
 /// Names and values as the query of a URL. Empty values are left out.
@@ -170,6 +182,8 @@ fn the_path_of_a_key_has_no_segment_with_a_special_meaning() {
         ("/a", "%2Fa", "%2Fa"),
         ("a//b", "a%2F%2Fb", "a%2F%2Fb"),
         ("a/../b", "a%2F..%2Fb", "a%2F..%2Fb"),
+        ("..", "=..", "=.."),
+        ("=..", "%3D..", "%3D.."),
         ("a/edit", "a%2Fedit", "a/edit"),
         ("create", "%63reate", "create"),
         ("a b", "a%20b", "a%20b"),
@@ -177,5 +191,6 @@ fn the_path_of_a_key_has_no_segment_with_a_special_meaning() {
     for (key, alone, followed) in cases {
         assert_eq!(key_path(key.as_bytes(), false), alone);
         assert_eq!(key_path(key.as_bytes(), true), followed);
+        assert_eq!(key_in_path(alone), key.as_bytes());
     }
 }

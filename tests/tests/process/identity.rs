@@ -91,6 +91,30 @@ fn a_check_id_of_two_services_gets_a_warning() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn commands_make_no_key_with_dots_as_a_segment_but_reach_an_imported_one() {
+    let agent = Agent::dev();
+    let errors = |arguments: &[&str]| String::from_utf8(agent.cli(arguments).stderr).unwrap();
+    agent.run(&["kv", "delete", "-recurse", "/"]);
+    agent.run(&["kv", "put", "app/..db.", "old"]);
+    for key in ["app/tmp/../..db.", "./app/x", "app/./", ".", ".."] {
+        assert!(errors(&["kv", "put", key, "new"]).contains("segment . or .."), "{key}");
+    }
+    let import = r#"[{ "key": "..", "value": "b25seS1kb3Rz" }]"#;
+    assert!(errors(&["kv", "import", "-prefix=./app", import]).contains("segment . or .."));
+    assert!(errors(&["kv", "delete", "app/./..db."]).contains("this name for app/..db."));
+    assert_eq!(get(&agent, "/v1/kv/?keys"), json!(["app/..db."]));
+
+    agent.run(&["kv", "import", import]);
+    assert!(agent.get("/ui/dc1/kv/").text().contains("kv/=..\""));
+    for page in ["=..", "=../edit"] {
+        assert!(agent.get(&format!("/ui/dc1/kv/{page}")).text().contains("only-dots"), "{page}");
+    }
+    agent.run(&["kv", "delete", ".."]);
+    assert_eq!(get(&agent, "/v1/kv/?keys"), json!(["app/..db."]));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn commands_reach_names_with_empty_segments_and_dots() {
     let agent = Agent::dev();
     let run = |arguments: &[&str]| {
@@ -100,6 +124,7 @@ fn commands_reach_names_with_empty_segments_and_dots() {
     };
     let keys = ["../a", "a/./b", "a///b/", "a//b"];
     run(&["kv", "delete", "-recurse", "/"]);
+    run(&["kv", "import", r#"[{ "key": "../a" }, { "key": "a/./b" }]"#]);
     for key in keys {
         run(&["kv", "put", key, "x"]);
         assert_eq!(run(&["kv", "get", key]), "x\n");

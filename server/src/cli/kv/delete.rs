@@ -12,6 +12,7 @@ use super::{filled_folder, key, path, reach};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
+use crate::client::kv::cleaned;
 
 /// Delete a key, or all keys with a prefix
 #[derive(Args, Debug)]
@@ -104,6 +105,11 @@ impl Delete {
         terminal.line(format!("Success! Deleted key: {key}"));
         if is_absent {
             terminal.note("Warning: nothing was deleted. No key has this name.");
+            let clean = cleaned(key);
+            if clean != key && !clean.is_empty() {
+                terminal
+                    .hint(format!("Reads take this name for {clean}. A deletion needs that name."));
+            }
         }
         if (is_absent || key.ends_with('/'))
             && let Some(folder) = filled_folder(client, key)

@@ -8,6 +8,7 @@ use hyper::Method;
 use serde_json::Value;
 use serde_json::error::Category;
 use tribune_base::json;
+use tribune_base::text::has_dot_segment;
 use tribune_client::blocking::block_on;
 
 use super::change::Row;
@@ -95,6 +96,9 @@ impl Import {
             .ok_or_else(|| format!("Error! The key {key} is not in {old}"))?;
         if self.prefix.is_empty() {
             return Ok(rest.to_owned());
+        }
+        if has_dot_segment(self.prefix.as_bytes()) {
+            return Err(format!("Error! The prefix {:?} has a segment . or ..", self.prefix));
         }
         Ok(format!("{}/{}", self.prefix.trim_end_matches('/'), rest.trim_start_matches('/')))
     }

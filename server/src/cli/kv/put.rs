@@ -2,9 +2,10 @@
 
 use clap::Args;
 use tribune_base::json;
+use tribune_base::text::has_dot_segment;
 
 use super::path;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Reply};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -75,6 +76,7 @@ impl Put {
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error! Failed connecting: {error}"))?;
+        refuse_new_with_dots(&client, &key)?;
         if let Err(why) = tribune_api::syntax::check(&key, &data, None) {
             terminal.note(format!("Warning: {key}: {why}"));
         }
@@ -128,6 +130,21 @@ impl Put {
         }
         Ok((name.clone(), data))
     }
+}
+
+/// Imports and transactions can make such keys, which must stay writable.
+fn refuse_new_with_dots(client: &Client, key: &str) -> Result<(), String> {
+    if !has_dot_segment(key.as_bytes()) {
+        return Ok(());
+    }
+    let why = match client.get(&path(key), &[]).and_then(Reply::pairs) {
+        Ok(pairs) if pairs.is_empty() => format!(
+            "Invalid key. A new key must not have a segment . or .., because most clients cannot read it: {key}"
+        ),
+        Ok(_) => return Ok(()),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("Error! Failed writing data: {why}"))
 }
 
 #[derive(Clone, Copy)]

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use tribune_base::id::Index;
 use tribune_base::json::base64_decode;
+use tribune_base::text::has_dot_segment;
 use tribune_state::kv_history::{self, Keys, Moment};
 use tribune_state::{Entry, kv};
 use tribune_ui::{Done, Links, Syntax};
@@ -150,12 +151,7 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             None => read(ask, path.depth, Page::Acl(AclPage::review(path.rest, &body)?)),
         },
         ("kv", "create") => {
-            let name = fields.get("name").unwrap_or_default().trim();
-            if name.starts_with('/') || is_folder(name.as_bytes()) {
-                return Err(Error::bad(
-                    "A key needs a name that neither starts nor ends with a slash",
-                ));
-            }
+            let name = new_name(&fields)?;
             let (key, links) =
                 ([&key, name.as_bytes()].concat(), Links::new(path.depth, &path.datacenter));
 
@@ -174,4 +170,18 @@ fn forms_keep_the_ends_of_lines() {
     let text = |body| Fields::parse(body).text();
     assert_eq!(text("cas=1&value=a%0D%0Ab+%2B"), "a\nb +");
     assert_eq!(text("newline=crlf&value=a%0D%0Ab"), "a\r\nb");
+}
+
+/// The name of a new key in its folder.
+fn new_name<'a>(fields: &'a Fields<'_>) -> Result<&'a str, Error> {
+    let name = fields.get("name").unwrap_or_default().trim();
+    if name.starts_with('/') || is_folder(name.as_bytes()) {
+        return Err(Error::bad("A key needs a name that neither starts nor ends with a slash"));
+    }
+    if has_dot_segment(name.as_bytes()) {
+        return Err(Error::bad(
+            "A key needs a name without a segment . or .., which most clients cannot read",
+        ));
+    }
+    Ok(name)
 }

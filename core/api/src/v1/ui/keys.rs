@@ -1,7 +1,6 @@
 //! Folders, keys and their editor.
 
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::json::base64;
@@ -62,7 +61,7 @@ pub(super) struct Draft {
 
 /// The page at a path below `kv/`, or the plan that answers the request.
 pub(super) fn get(ask: &Ask<'_>, path: &str) -> Result<Result<KeysPage, Plan>, Error> {
-    let decode = |path: &str| Bytes::from(percent_decode_str(path).collect::<Vec<_>>());
+    let decode = |path: &str| Bytes::from(tribune_ui::key_in_path(path));
     if let Some(folder) = path.strip_suffix("create").filter(|it| is_folder(it.as_bytes())) {
         return Ok(Ok(KeysPage::new(decode(folder), View::Question(Action::CreateKey))));
     }

@@ -244,7 +244,7 @@ impl<'a> Path<'a> {
 
     /// The rest as a key.
     fn key(&self) -> Bytes {
-        percent_decode_str(self.rest).collect()
+        tribune_ui::key_in_path(self.rest).into()
     }
 
     /// The first segment of the rest, decoded. Links of the original have further segments for the tabs of a

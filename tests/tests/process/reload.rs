@@ -133,6 +133,26 @@ fn an_invalid_configuration_changes_nothing() {
 }
 
 #[test]
+#[ignore = "use .ci/run processes"]
+fn automatic_reloads_follow_the_files_that_the_configuration_names_now() {
+    let it = Configured::start(&json!({ "auto_reload_config": true }));
+    let (token, cas) = (it.agent.dir().join("token"), it.agent.dir().join("cas"));
+    let add_ca = |name| fs::copy(crate::tls::pem("consul-agent-ca"), cas.join(name)).unwrap();
+    let reloads = || it.agent.log().matches("Configuration reloaded").count();
+    fs::create_dir(&cas).unwrap();
+    add_ca("a.pem");
+    let acl = json!({ "tokens": { "dns_file": token } });
+    it.write(&json!({ "auto_reload_config": true, "ca_path": cas, "acl": acl }));
+    it.agent.expect_log("no setting changed");
+    fs::write(&token, "first").unwrap();
+    eventually("a file that was missing causes a reload", || reloads() == 1);
+    fs::write(&token, "second").unwrap();
+    eventually("its renewal causes one", || reloads() == 2);
+    add_ca("b.pem");
+    eventually("a new CA causes one", || reloads() == 3);
+}
+
+#[test]
 fn a_signal_triggers_a_reload() {
     let it = Configured::start(&json!({ "service": { "name": "web" } }));
     it.write(&json!({ "service": { "name": "db" } }));

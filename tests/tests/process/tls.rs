@@ -10,7 +10,7 @@ use tribune_tests::agent::{Agent, eventually, root};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::ports::Ports;
 
-fn pem(name: &str) -> String {
+pub(crate) fn pem(name: &str) -> String {
     format!("{}/tests/tests/process/testdata/consul-tls/{name}.pem", root().display())
 }
 

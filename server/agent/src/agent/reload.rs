@@ -170,12 +170,13 @@ impl Reloader {
 
 /// Requests a reload whenever the files have changed and then stayed the same for a moment, so that a
 /// certificate and its key are read together.
-pub(super) async fn on_change(files: WatchedFiles, reloads: Reloads) {
-    let (mut loaded, mut previous) = (files.loaded, files.loaded);
+pub(super) async fn on_change(mut files: WatchedFiles, reloads: Reloads) {
+    let (mut loaded, mut previous) = (files.digest, files.digest);
     loop {
         tokio::time::sleep(FILES_POLL).await;
-        let files = files.clone();
-        let Ok(current) = tokio::task::spawn_blocking(move || files.digest()).await else { return };
+        let Ok(read) = tokio::task::spawn_blocking(|| files.read_again()).await else { return };
+        files = read;
+        let current = files.digest;
         if current == previous && current != loaded {
             loaded = current;
             // The reloader logs the result.

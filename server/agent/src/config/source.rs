@@ -13,6 +13,7 @@ use tribune_base::hcl::{self, Format, Outline, Replaced};
 use super::check;
 use super::effect::KeyUse;
 use super::host::Host;
+use super::key::{self, Support};
 use super::merge::{DEFAULTS, Settings};
 use super::runtime::Config;
 use super::schema;
@@ -41,12 +42,16 @@ struct Text {
 /// The files on which a configuration depends.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchedFiles {
-    /// Their [digest](Self::digest) when the configuration was built.
-    pub(crate) loaded: u64,
+    /// A hash of their contents when they were read last.
+    pub(crate) digest: u64,
     format: Option<Format>,
     paths: Vec<PathBuf>,
-    /// The files that the configuration names, such as certificates.
+    /// The files and directories that flags and fragments name, such as certificates.
+    fixed: Vec<PathBuf>,
+    /// Those that the configuration files name.
     named: Vec<PathBuf>,
+    /// A hash of the configuration files that `named` comes from.
+    parsed: Option<u64>,
 }
 
 /// A problem that the operator has to fix.
@@ -131,8 +136,7 @@ impl Sources {
         config
             .warnings
             .extend(self.texts.iter().flat_map(|it| replaced_values(&it.origin, &it.text)));
-        config.auto_reload =
-            settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
+        config.auto_reload = settings.is_on("auto_reload_config").then(|| self.into_watched());
         Ok(config)
     }
 
@@ -145,17 +149,29 @@ impl Sources {
         settings.uses(settings.is_on("server"))
     }
 
-    fn into_watched(self, config: &Config) -> WatchedFiles {
-        let named = config.keys.iter().filter(|it| it.is_reloaded() && it.path.ends_with("_file"));
-        let named: Vec<_> = named.filter_map(|it| it.value.as_str()).map(PathBuf::from).collect();
-        WatchedFiles { loaded: self.digest(&named), format: self.format, paths: self.paths, named }
+    fn into_watched(self) -> WatchedFiles {
+        let (files, others) = self.texts.into_iter().partition(|it| it.is_file);
+        let watched = WatchedFiles {
+            digest: 0,
+            format: self.format,
+            paths: self.paths,
+            fixed: Self { texts: others, ..Self::default() }.named_paths(),
+            named: Vec::new(),
+            parsed: None,
+        };
+        watched.with(&Self { texts: files, ..Self::default() })
     }
 
-    /// A hash of the files among the sources, and of some others.
-    fn digest(&self, others: &[PathBuf]) -> u64 {
-        let own = self.texts.iter().filter(|it| it.is_file).map(|it| fnv1a(it.text.as_bytes()));
-        let all = own.chain(others.iter().map(|it| fnv1a(&fs::read(it).unwrap_or_default())));
-        fnv1a(&all.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+    /// The files and directories that a reload reads, also if it fails because one is missing.
+    fn named_paths(&self) -> Vec<PathBuf> {
+        let mut paths = Vec::new();
+        for KeyUse { path, value, .. } in self.keys() {
+            let is_reloaded = key::find(path).is_some_and(|it| it.support == Support::Reloaded);
+            if is_reloaded && (path.ends_with("_file") || path.ends_with("ca_path")) {
+                paths.extend(value.as_str().map(PathBuf::from));
+            }
+        }
+        paths
     }
 
     fn dir(&mut self, path: &Path) {
@@ -207,12 +223,36 @@ impl Sources {
 }
 
 impl WatchedFiles {
-    /// Reads the files, and returns a hash of their contents.
-    pub(crate) fn digest(&self) -> u64 {
+    /// Reads the files again. These are the ones that the configuration on the disk names now.
+    pub(crate) fn read_again(self) -> Self {
         let mut sources = Sources::new(self.format);
         self.paths.iter().for_each(|it| sources.path(it));
-        sources.digest(&self.named)
+        self.with(&sources)
     }
+
+    fn with(mut self, files: &Sources) -> Self {
+        let own = combined(files.texts.iter().map(|it| fnv1a(it.text.as_bytes())));
+        if self.parsed.replace(own) != Some(own) {
+            self.named = files.named_paths();
+        }
+        let others = self.fixed.iter().chain(&self.named).map(|it| digest_of(it));
+        self.digest = combined(others.chain([own]));
+        self
+    }
+}
+
+/// A hash of the contents of a file, or of the files directly inside a directory.
+fn digest_of(path: &Path) -> u64 {
+    let of_file = |it: &Path| fnv1a(&fs::read(it).unwrap_or_default());
+    let Ok(entries) = fs::read_dir(path) else { return of_file(path) };
+    let mut files: Vec<_> =
+        entries.flatten().map(|it| it.path()).filter(|it| !it.is_dir()).collect();
+    files.sort();
+    combined(files.iter().map(|it| of_file(it)))
+}
+
+fn combined(hashes: impl Iterator<Item = u64>) -> u64 {
+    fnv1a(&hashes.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
 }
 
 impl Text {
@@ -349,6 +389,35 @@ mod tests {
                     ports.http: invalid port: 99999 (/a.hcl:2)\n\
                     services \"b\": Missing service name (/b.json:3)";
         assert_eq!(error.replace(folder.path().to_str().unwrap(), ""), want);
+    }
+
+    #[test]
+    fn the_watched_files_are_those_that_the_configuration_names_now() {
+        let folder = folder(&[("a.hcl", "")]);
+        let at = |name: &str| folder.path().join(name);
+        let mut sources = Sources::new(None);
+        sources.path(&at("a.hcl"));
+        sources.fragment(&format!("tls {{ defaults {{ ca_path = {:?} }} }}", at("inner.hcl")));
+        let names = |file| format!("cert_file = {:?}\npid_file = {:?}", at(file), at("pid"));
+        let steps = [
+            ("a.hcl", names("old"), true),
+            ("old", "1".into(), true),
+            ("pid", "1".into(), false),
+            ("a.hcl", names("new"), true),
+            ("old", "2".into(), false),
+            ("new", "1".into(), true),
+            ("new", "1".into(), false),
+            ("inner.hcl/ca.pem", "1".into(), true),
+            ("inner.hcl/ca.pem", "2".into(), true),
+        ];
+        let mut watched = sources.into_watched();
+        assert_eq!(watched.clone().read_again().digest, watched.digest);
+        for (file, text, is_change) in steps {
+            let before = watched.digest;
+            fs::write(at(file), &text).unwrap();
+            watched = watched.read_again();
+            assert_eq!(watched.digest != before, is_change, "{file}: {text}");
+        }
     }
 
     #[test]

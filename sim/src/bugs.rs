@@ -37,9 +37,6 @@ use crate::workload::Action;
 use crate::world;
 
 pub use self::own_tests::own_tests;
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::seed_in;
 pub use tribune_base::bug::PLANTABLE;
 
 /// The result of the search for one planted bug.

@@ -30,8 +30,6 @@ pub mod bugs;
 pub mod chart;
 pub mod choice;
 mod client;
-#[doc(hidden)]
-pub mod compat;
 pub mod containers;
 #[doc(hidden)]
 pub mod fuzz;
@@ -50,6 +48,4 @@ pub mod workload;
 pub mod world;
 
 pub use client::Record;
-#[doc(hidden)]
-pub use compat::register;
 pub use tribune_golden::depth;

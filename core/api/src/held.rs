@@ -12,9 +12,6 @@ use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 use tribune_base::id::Uuid;
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::offer;
 use crate::endpoint::{Cost, Kind, Route};
 use crate::plan::Context;
 use crate::v1::snapshot;

@@ -72,8 +72,6 @@ pub mod admission;
 mod ask;
 pub mod balance;
 pub mod cached;
-#[doc(hidden)]
-pub mod compat;
 mod context;
 pub mod delivery;
 pub mod dns;

@@ -6,9 +6,6 @@
 
 use bytes::Bytes;
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::{cost_of_body, cost_of_parsing, is_essential, may_be_costly, may_wait};
 use crate::endpoint::{BodyFormat, Priority};
 use crate::wire::error::Error;
 use crate::wire::http::Request;

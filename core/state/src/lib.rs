@@ -56,7 +56,6 @@ pub mod acl;
 pub mod autopilot;
 pub mod catalog;
 pub mod change_log;
-mod compat;
 pub mod coordinate;
 mod difference;
 pub mod entry;

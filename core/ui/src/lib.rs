@@ -20,8 +20,6 @@
 
 mod action;
 pub mod asset;
-#[doc(hidden)]
-pub mod compat;
 mod component;
 mod diff;
 mod frame;

@@ -375,12 +375,6 @@ impl Oracle {
         pools.any(|it| it.member(name).is_some_and(|it| it.status == Status::Left))
     }
 
-    /// Returns how long a member has been down, if it is.
-    pub fn down_for(&self, host: usize, now: Instant) -> Option<Duration> {
-        let truth = &self.truths[host];
-        (!truth.up).then(|| now.since(truth.since))
-    }
-
     /// Whether a member has been running without stalls for at least `since`.
     pub fn is_healthy(&self, host: usize, now: Instant, since: Duration) -> bool {
         let truth = &self.truths[host];

@@ -14,7 +14,7 @@
 //! the log before all other outputs, and publishes the view before it sends replies. Reads are evaluated
 //! by the same function as in production, and equal queries share one rendering.
 
-pub mod access;
+mod access;
 mod accident;
 mod client;
 mod count;

@@ -242,10 +242,6 @@ impl Server<'_> {
     }
 }
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::is_login;
-
 pub(crate) const PATH: &str = "/v1/acl/login";
 
 const BODY_LEN_MAX: usize = 64 << 10;

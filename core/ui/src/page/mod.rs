@@ -54,6 +54,3 @@ pub use services::{ServiceRow, Services};
 pub use status::{ChangedKey, Status, StatusLine};
 pub use value::{Value, as_text};
 pub use versions::{Comparison, Restore, Version, Versions};
-
-#[allow(deprecated)]
-pub use crate::compat::FlagsWithSwitches;

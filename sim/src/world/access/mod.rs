@@ -13,7 +13,6 @@
 //! | `lasting` | faults that only an operator ends: DG-1, DG-2, AC-11, AC-12, CH-7 and VW-8 |
 //! | `adversary` | AC-6 |
 //! | `security` | the certificates and keys of a secure cluster |
-//! | `search` | runs of one mode |
 
 mod adversary;
 mod entries;
@@ -22,7 +21,6 @@ mod replication;
 mod request;
 mod responses;
 mod rules;
-mod search;
 mod secrets;
 mod security;
 mod setup;
@@ -40,9 +38,8 @@ use tribune_state::Snapshot;
 use self::entries::Log;
 use self::request::{Action, Request, Token};
 pub(super) use self::request::{SCRIPT_ADDRESS, user_at};
-pub use self::search::{Summary, run, run_secure, swarm, swarm_of};
 pub(super) use self::security::Secure;
-pub use super::Check;
+use super::Check;
 use super::host::{Sender, config};
 use super::{Event, Operation, Subject, World};
 use crate::choice::SeededChoice;

@@ -1,9 +1,7 @@
-//! The binary encoding of formats that do not use [`cbor`](crate::cbor) yet.
+//! Reads the binary encoding of format 0. Later formats use [`cbor`](crate::cbor).
 //!
 //! A message is a sequence of fields with a tag and a value. This is the wire format of Protocol Buffers,
-//! restricted to two shapes: numbers and bytes. Readers skip unknown tags, so older releases can read
-//! messages of newer ones. An absent field means zero or empty, so newer releases can read messages of
-//! older ones. The tag of a removed field is never used again.
+//! restricted to two shapes: numbers and bytes. Readers skip unknown tags. An absent field means zero or empty.
 //!
 //! ```text
 //!   message := field*
@@ -48,107 +46,6 @@ pub enum DecodeError {
         /// The field.
         tag: u32,
     },
-}
-
-/// Appends fields to a message.
-#[derive(Debug, Default)]
-pub struct Writer(Vec<u8>);
-
-impl Writer {
-    /// Starts an empty message.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Starts an empty message, with memory for `len` bytes.
-    pub fn with_capacity(len: usize) -> Self {
-        Self(Vec::with_capacity(len))
-    }
-
-    /// Appends a number. Leaves out zero, because an absent field means zero.
-    pub fn u64(&mut self, tag: u32, value: u64) {
-        if value != 0 {
-            self.varint(u64::from(tag) << 3);
-            self.varint(value);
-        }
-    }
-
-    /// Appends a flag. Leaves out `false`.
-    pub fn bool(&mut self, tag: u32, value: bool) {
-        self.u64(tag, u64::from(value));
-    }
-
-    /// Appends bytes. Leaves out an empty value.
-    pub fn bytes(&mut self, tag: u32, value: &[u8]) {
-        if !value.is_empty() {
-            self.present_bytes(tag, value);
-        }
-    }
-
-    /// Appends bytes, even if there are none. For the items of lists, and for optional values.
-    pub fn present_bytes(&mut self, tag: u32, value: &[u8]) {
-        self.varint(u64::from(tag) << 3 | 2);
-        self.varint(value.len() as u64);
-        self.0.extend_from_slice(value);
-    }
-
-    /// Appends a text. Leaves out an empty one.
-    pub fn str(&mut self, tag: u32, value: &str) {
-        self.bytes(tag, value.as_bytes());
-    }
-
-    /// Appends 128 bits. Leaves out zero.
-    pub fn u128(&mut self, tag: u32, value: u128) {
-        if value != 0 {
-            self.present_bytes(tag, &value.to_be_bytes());
-        }
-    }
-
-    /// Appends a duration in nanoseconds, up to 584 years.
-    pub fn duration(&mut self, tag: u32, value: Duration) {
-        self.u64(tag, u64::try_from(value.as_nanos()).unwrap_or(u64::MAX));
-    }
-
-    /// Appends a nested message, even if it has no fields.
-    pub fn nested(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
-        self.varint(u64::from(tag) << 3 | 2);
-        // Reserve one byte for the length, which is enough for most messages. Longer ones have to move.
-        let at = self.0.len();
-        self.0.push(0);
-        write(self);
-        let len = self.0.len() - at - 1;
-        if len < 0x80 {
-            self.0[at] = len as u8;
-            return;
-        }
-        self.varint(len as u64);
-        self.0[at + 1..].rotate_left(len);
-        self.0.copy_within(at + 1.., at);
-        self.0.truncate(self.0.len() - 1);
-    }
-
-    /// Returns the message.
-    pub fn finish(self) -> Bytes {
-        self.0.into()
-    }
-
-    /// The number of bytes so far.
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether the message has no bytes yet.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn varint(&mut self, mut value: u64) {
-        while 0x80 <= value {
-            self.0.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.0.push(value as u8);
-    }
 }
 
 /// Reads the fields of a message, one after the other.
@@ -375,42 +272,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_read_in_the_order_in_which_they_were_written() {
-        let mut writer = Writer::new();
-        writer.u64(1, 300);
-        writer.str(2, "web");
-        writer.nested(3, |it| it.bool(1, true));
-        writer.u128(4, 7);
-        writer.u64(5, 0);
-
-        let mut reader = Reader::new(writer.finish());
+    fn fields_are_read_in_their_order() {
+        let mut reader =
+            Reader::new(Bytes::from_static(b"\x08\xac\x02\x12\x03web\x1a\x02\x08\x01"));
         let mut next = || reader.field().unwrap();
         assert_eq!(next().unwrap().u64(), Ok(300));
         assert_eq!(next().unwrap().str(), Ok("web"));
         let inner = next().unwrap().nested().unwrap().field().unwrap().unwrap();
         assert_eq!(inner.bool(), Ok(true));
-        assert_eq!(next().unwrap().u128(), Ok(7));
-        assert_eq!(next(), None, "zero was written");
+        assert_eq!(next(), None);
     }
 
     #[test]
-    fn nested_messages_of_all_lengths_are_read_back() {
-        for len in [0, 1, 125, 126, 127, 128, 300, 16_383, 16_384, 70_000] {
-            let text = vec![7; len];
-            let mut writer = Writer::new();
-            writer.u64(1, 5);
-            writer.nested(2, |it| it.nested(3, |it| it.present_bytes(4, &text)));
-            writer.u64(5, 6);
-            let mut reader = Reader::new(writer.finish());
-            assert_eq!(reader.field().unwrap().unwrap().u64(), Ok(5));
-            let mut outer = reader.field().unwrap().unwrap().nested().unwrap();
-            let mut inner = outer.field().unwrap().unwrap().nested().unwrap();
-            assert_eq!(inner.field().unwrap().unwrap().bytes().unwrap(), text);
-            assert_eq!(inner.field(), Ok(None));
-            assert_eq!(outer.field(), Ok(None));
-            assert_eq!(reader.field().unwrap().unwrap().u64(), Ok(6));
-            assert_eq!(reader.field(), Ok(None));
-        }
+    fn a_number_has_at_most_64_bits() {
+        let read = |last| {
+            let bytes = [&[0x08][..], &[0xff; 9], &[last]].concat();
+            Reader::new(bytes.into()).field()?.unwrap().u64()
+        };
+        assert_eq!(read(1), Ok(u64::MAX));
+        assert_eq!(read(2), Err(DecodeError::Overlong));
     }
 
     #[test]
@@ -421,14 +301,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_number_is_read_back(value: u64) {
-            let mut writer = Writer::new();
-            writer.u64(9, value);
-            let read = Reader::new(writer.finish()).field().unwrap();
-            prop_assert_eq!(read.map_or(0, |it| it.u64().unwrap()), value);
-        }
-
         #[test]
         fn any_bytes_end_in_a_field_or_an_error(bytes: Vec<u8>) {
             let mut reader = Reader::new(Bytes::from(bytes));

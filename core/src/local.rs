@@ -129,7 +129,7 @@ impl LocalSync {
         {
             self.services.lend_token(service.to_owned(), secret);
         }
-        let (response, change) = tribune_api::agent::perform_within(
+        let (response, change) = tribune_api::agent::perform(
             call,
             &caller.visibility(),
             &mut self.services,

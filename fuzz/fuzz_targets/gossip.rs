@@ -30,8 +30,8 @@ fuzz_target!(|bytes: &[u8]| {
         match kind & 15 {
             0 => pool.handle_packet(now, from, Bytes::copy_from_slice(input)),
             1..=3 => pool.handle_packet(now, from, with_header(input)),
-            4 => drop(pool.handle_exchange(now, from, Bytes::copy_from_slice(input))),
-            5 => drop(pool.handle_exchange(now, from, with_header(input))),
+            4 => drop(pool.handle_exchange(now, from, Bytes::copy_from_slice(input), |_| false)),
+            5 => drop(pool.handle_exchange(now, from, with_header(input), |_| false)),
             6 | 7 => {
                 if let Some(id) = exchanges.pop() {
                     let answer = (kind & 1 == 0).then(|| with_header(input));

@@ -10,7 +10,7 @@ fuzz_target!(|text: &str| {
     let _ = parse(text, Format::Json);
     for name in ["a.json", "a.yml", "a.toml", "a.properties", ".env", "a/data"] {
         let _ = syntax::check(name, text.as_bytes(), None);
-        let _ = syntax::expand(name, text.as_bytes());
-        let _ = syntax::expand_with(name, text.as_bytes(), syntax::ListFormat::Indexed);
+        let _ = syntax::expand(name, text.as_bytes(), syntax::ListFormat::Json);
+        let _ = syntax::expand(name, text.as_bytes(), syntax::ListFormat::Indexed);
     }
 });

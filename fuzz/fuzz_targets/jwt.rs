@@ -1,6 +1,7 @@
 //! Logins. No input is accepted without a signature, and no key, configuration or payload causes a panic.
 #![cfg_attr(fuzzing, no_main)]
 
+use tribune_api::acl::Settings;
 use tribune_api::login::{ClaimRules, Config};
 use tribune_base::hcl::Value;
 use tribune_base::time::WallTime;
@@ -20,9 +21,9 @@ fuzz_target!(|data: &[u8]| {
     let token = lines.next().unwrap_or_default();
     let [payload, jwk, config]: [Value; 3] =
         [(); 3].map(|()| lines.next().and_then(|it| it.parse().ok()).unwrap_or_default());
-    let _ = Config::parse("kubernetes", &config);
-    let rules = match Config::parse("jwt", &config) {
-        Ok(Config::Jwt(_, rules)) => rules,
+    let _ = Config::parse("kubernetes", &config, &Settings::default());
+    let rules = match Config::parse("jwt", &config, &Settings::default()) {
+        Ok((Config::Jwt(_, rules), _)) => rules,
         _ => ClaimRules::default(),
     };
     let _ = rules.check(&payload, WallTime(1_000_000));

@@ -25,26 +25,11 @@ pub enum Target {
 /// Takes the addresses that an attempt has found while others are still being looked up. They are joined at once.
 pub type Early = mpsc::UnboundedSender<Vec<SocketAddr>>;
 
-/// Joins a pool, and joins it again while members are missing. `addresses` returns what a source stands for
-/// now, and `on_ready` is called at [`Report::Ready`]. Returns the last error if the agent gives up.
+/// Joins a pool, and joins it again while members are missing. Returns the last error if the agent gives up.
+///
+/// `retry_join` has this number of [providers](Joiner::with_providers). `addresses` returns what a target stands for
+/// now, and `on_ready` is called at [`Report::Ready`].
 pub async fn stay_joined<F>(
-    agent: &AgentHandle,
-    (pool, settings): (PoolKind, Settings),
-    addresses: impl Fn(Source) -> F,
-    on_ready: impl Fn(),
-) -> String
-where
-    F: Future<Output = Result<Vec<SocketAddr>, String>> + Send + 'static,
-{
-    let addresses = |target, _| match target {
-        Target::Source(source) => addresses(source),
-        Target::Provider(_) => unreachable!("the joiner has no providers"),
-    };
-    stay_joined_with_providers(agent, pool, settings, 0, addresses, on_ready).await
-}
-
-/// Like [`stay_joined`], if `retry_join` has this number of [providers](Joiner::with_providers).
-pub async fn stay_joined_with_providers<F>(
     agent: &AgentHandle,
     pool: PoolKind,
     settings: Settings,

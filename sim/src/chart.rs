@@ -33,13 +33,8 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
 }
 
 /// Draws a run of several datacenters, with a column for each agent and for the clients of each datacenter.
-pub fn draw_run(run: &Run, title: &str) -> String {
-    draw_run_below("", run, title)
-}
-
-/// The same below the markup of a summary.
-#[doc(hidden)]
-pub fn draw_run_below(summary: &str, run: &Run, title: &str) -> String {
+/// The markup of a `summary` stands above it.
+pub fn draw_run(summary: &str, run: &Run, title: &str) -> String {
     let places: Vec<_> = run.places.iter().flat_map(|it| it.1.clone()).collect();
     let events = run.journal.events(0);
     let mut end = 1;

@@ -82,13 +82,8 @@ pub fn is_flag_off(key: &str, value: &[u8]) -> bool {
         && flags::text::document(value).is_ok_and(|it| Flag::of(&it).is_ok_and(flags::edit::is_off))
 }
 
-/// The settings of a file, with lists as JSON. `None`: its name stands for no format with settings.
-pub fn expand(name: &str, content: &[u8]) -> Option<Result<Vec<Setting>, String>> {
-    expand_with(name, content, ListFormat::Json)
-}
-
-/// Like [`expand`], with a choice for lists.
-pub fn expand_with(
+/// The settings of a file. `None`: its name stands for no format with settings.
+pub fn expand(
     name: &str,
     content: &[u8],
     lists: ListFormat,

@@ -56,7 +56,8 @@ fn execute(pools: &mut Pools, now: Instant, from: SocketAddr, output: Output) {
             pool.handle_packet(now, from, bytes);
         }
         Output::Exchange { id, to, request, .. } => {
-            let response = pools.get_mut(&to).and_then(|it| it.handle_exchange(now, from, request));
+            let response =
+                pools.get_mut(&to).and_then(|it| it.handle_exchange(now, from, request, |_| false));
             pools.get_mut(&from).expect("the member runs").exchanged(now, id, response);
         }
         Output::Member(event) => {

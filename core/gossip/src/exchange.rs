@@ -44,19 +44,10 @@ impl Purpose {
 impl Pool {
     /// Processes the request of a member that has opened a stream. Returns the response, if there is
     /// one.
-    pub fn handle_exchange(
-        &mut self,
-        now: Instant,
-        from: SocketAddr,
-        request: Bytes,
-    ) -> Option<Bytes> {
-        self.handle_exchange_preferring(now, from, request, |_| false)
-    }
-
-    /// Like [`Self::handle_exchange`], but a preferred sender takes its name from a member that is not preferred.
     ///
-    /// Otherwise a member keeps its name as long as it answers.
-    pub fn handle_exchange_preferring(
+    /// A preferred sender takes its name from a member that is not preferred. Otherwise a member keeps its name as long
+    /// as it answers.
+    pub fn handle_exchange(
         &mut self,
         now: Instant,
         from: SocketAddr,

@@ -13,7 +13,7 @@
 //! No leader takes part, so all servers can move at once. A member refutes all news of itself that is not its own. That
 //! causes no endless contest between namesakes, because a refused claim does not spread.
 //!
-//! Between two namesakes that both answer, the caller may [prefer](Pool::handle_exchange_preferring) one. Two members
+//! Between two namesakes that both answer, the caller may [prefer](Pool::handle_exchange) one. Two members
 //! with one id are a [`Sighting`] for the caller, because gossip proves too little to end a process.
 //!
 //! # Clusters

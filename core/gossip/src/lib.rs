@@ -10,7 +10,7 @@
 //!
 //! ```text
 //!   handle_packet(now, from, packet) ─────┐                        ┌─> Output::Packet
-//!   handle_exchange(now, from, request) ──┤ (returns the response) ├─> Output::Exchange (then: exchanged)
+//!   handle_exchange(now, from, request, …)┤ (returns the response) ├─> Output::Exchange (then: exchanged)
 //!   exchanged(now, id, response) ─────────┼──> [ gossip::Pool ] ───┼─> Output::Member, Output::Event
 //!   handle_timeout(now) ──────────────────┤                        ├─> Output::Query, Output::Answer
 //!   join, leave, force_leave, fire, query ┘                        └─> Output::Joined, Output::Left

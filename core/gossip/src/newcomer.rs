@@ -119,7 +119,7 @@ fn a_new_member_ignores_the_end_of_a_push_pull_with_its_predecessor() {
         let (alive, status_ltime) = (alive(sender.local()), sender.local().status_ltime);
         let entry = Entry { alive, state: State::Alive, leaving: false, status_ltime, age: 0 };
         let push = StreamMessage::Push { entries: vec![entry], events: Vec::new() };
-        new.handle_exchange(Instant::START, address(1), push.to_bytes("dc1"));
+        new.handle_exchange(Instant::START, address(1), push.to_bytes("dc1"), |_| false);
         assert_eq!(new.members().count(), members, "told to join {}", address(told));
     }
 }

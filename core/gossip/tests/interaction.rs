@@ -166,7 +166,8 @@ impl World {
                 self.at(to, |it| it.handle_packet(now, from, bytes));
             }
             Delivery::Request { from, to, id, bytes } => {
-                let answer = self.at(to, |it| it.handle_exchange(now, from, bytes)).flatten();
+                let answer =
+                    self.at(to, |it| it.handle_exchange(now, from, bytes, |_| false)).flatten();
                 self.send(
                     Duration::from_millis(1),
                     Delivery::Answer { to: from, id, bytes: answer },

@@ -343,7 +343,8 @@ fn a_comparison_lets_a_successor_refute_the_leave_of_its_predecessor() {
         a.join(Instant::START, [identity("b").addr]);
         for output in drain(&mut a).0 {
             if let Output::Exchange { id, request, .. } = output {
-                let response = b.handle_exchange(Instant::START, identity("a").addr, request);
+                let response =
+                    b.handle_exchange(Instant::START, identity("a").addr, request, |_| false);
                 a.exchanged(Instant::START, id, response);
             }
         }
@@ -542,7 +543,7 @@ proptest! {
         for (kind, bytes) in inputs {
             match kind {
                 0 => pool.handle_packet(now, b, bytes.into()),
-                1 => drop(pool.handle_exchange(now, b, bytes.into())),
+                1 => drop(pool.handle_exchange(now, b, bytes.into(), |_| false)),
                 // Only the header is valid.
                 2 => pool.handle_packet(now, b, [&packet(&[])[..], &bytes].concat().into()),
                 _ => {
@@ -624,7 +625,7 @@ fn a_push_pull_does_not_spread_counters_beyond_the_limit() {
         from.join(now, [to.local().addr]);
         while let Some(output) = from.poll_output() {
             if let Output::Exchange { id, request, .. } = output {
-                let response = to.handle_exchange(now, from.local().addr, request);
+                let response = to.handle_exchange(now, from.local().addr, request, |_| false);
                 from.exchanged(now, id, response);
             }
         }
@@ -670,7 +671,7 @@ fn hear_outdated_claim(
         let Output::Exchange { id, to, request, .. } = output else { panic!("{output:?}") };
         assert_eq!(to, known.addr);
         questions += 1;
-        let answer = holder.handle_exchange(now, pool.local().addr, request);
+        let answer = holder.handle_exchange(now, pool.local().addr, request, |_| false);
         pool.exchanged(now, id, answer.filter(|_| holder_answers));
     }
     assert_eq!(pool.member("c"), Some(&known));

@@ -159,7 +159,7 @@ impl Gossip {
         payload: Bytes,
     ) -> Option<Reply> {
         let is_in_raft = |id: NodeId| cx.directory.member_address(id.into()).is_some();
-        let payload = self.pool.handle_exchange_preferring(cx.now(), from, payload, is_in_raft)?;
+        let payload = self.pool.handle_exchange(cx.now(), from, payload, is_in_raft)?;
         self.heard_at = cx.now();
         Some(Reply::Exchange { pool: self.kind, payload })
     }

@@ -465,7 +465,7 @@ fn needs_confirmation(plan: &Plan) -> bool {
         |it: &Command| matches!(it, Command::Txn(txn::Command::Read(txn::Read::Omitted)));
     matches!(plan, Plan::Acl { .. })
         || matches!(plan, Plan::Write(it) if it.entry.commands.iter().any(is_omitted))
-        || matches!(plan, Plan::Download(Download::Begin(read) | Download::BeginFor(read, _)) if read.consistency != Consistency::Stale)
+        || matches!(plan, Plan::Download(Download::Begin(read, _)) if read.consistency != Consistency::Stale)
         || matches!(plan, Plan::Operator { call, .. } if call.changes())
 }
 

@@ -12,10 +12,10 @@ use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
     self, Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent,
     Agents, CheckRow, Cluster, Comparison, Consumer, ConsumerList, Consumers, Datacenters, Editor,
-    Fact, Failure, Field, Finding, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, Folder,
-    Found, Hit, Instance, InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService,
-    Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service,
-    ServiceRow, Services, Session, Size, TreeRow, Tried, Value, Verdict, Version, Versions,
+    Fact, Failure, Field, Finding, FlagDetails, FlagKind, FlagRow, Flags, Folder, Found, Hit,
+    Instance, InstanceDetails, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes, Pane,
+    Question, RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow, Services,
+    Session, Size, TreeRow, Tried, Value, Verdict, Version, Versions,
 };
 use tribune_ui::user::{self, User};
 use tribune_ui::{
@@ -31,7 +31,6 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     let hit = Hit { section: Section::Nodes, name: text.to_owned(), link: "a".to_owned() };
     let leaderless = Frame { is_unconfirmed: true, ..frame() };
     let fields = vec![("value", text), (text, text)];
-    let details = vec![FlagDetails { switch: None, description: text.to_owned() }];
     let mut pages = vec![
         ("status", render(&status(text))),
         ("services", render(&services(text, &list))),
@@ -44,7 +43,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ),
         ("node", render(&node(text))),
         ("locks", render(&locks(text, &list))),
-        ("flags", render(&FlagsWithDetails { flags: flags(text, &all), details })),
+        ("flags", render(&flags(text, &all))),
         ("cluster", render(&cluster(text))),
         ("leaderless", render(&Cluster { frame: leaderless, ..cluster(text) })),
         ("datacenters", render(&Datacenters { frame: frame(), unreachable: Some("dc2") })),
@@ -260,9 +259,12 @@ fn service<'a>(text: &'a str, list: &'a List) -> Service<'a> {
         name: text.rsplit(' ').next().unwrap_or(text),
         tags: vec![text],
         counts: counts(&[(Health::Critical, 1)]),
+        matching: counts(&[(Health::Critical, 1)]),
+        invalid_filter: None,
         versions: vec![("1.0", 2, 0), (text, 1, 1)],
         list,
         instances: vec![instance],
+        placements: vec![page::Placement::default()],
         history: vec![event(text)],
         meta: vec![(text, text)],
         queries: vec![text],
@@ -303,6 +305,7 @@ fn nodes<'a>(text: &'a str, list: &'a List) -> Nodes<'a> {
         name: text,
         address: text,
         agent: agent(text),
+        health: Health::Critical,
         checks: counts(&[(Health::Critical, 1)]),
         problems: vec![problem(text)],
         changed: AT,
@@ -401,10 +404,16 @@ fn flags<'a>(text: &'a str, list: &'a List) -> Flags<'a> {
         is_incomplete: true,
         sets: vec![text.as_bytes()],
         rows: vec![
-            row(b"flags/<a>", variants, Some(Err(own()))),
-            row(b"flags/b", FlagKind::Boolean(false), tried(None)),
-            row(b"flags/c", FlagKind::Constant(own()), tried(Some(own()))),
-            row(b"flags/d", FlagKind::Broken(own()), None),
+            (
+                row(b"flags/<a>", variants, Some(Err(own()))),
+                FlagDetails { switch: None, description: own() },
+            ),
+            (row(b"flags/b", FlagKind::Boolean(false), tried(None)), FlagDetails::default()),
+            (
+                row(b"flags/c", FlagKind::Constant(own()), tried(Some(own()))),
+                FlagDetails::default(),
+            ),
+            (row(b"flags/d", FlagKind::Broken(own()), None), FlagDetails::default()),
         ],
     }
 }

@@ -81,22 +81,12 @@ impl Schedule {
     }
 
     /// Stores a backup like [`save`], and then deletes the oldest ones and those that a crash left incomplete.
-    /// Unreadable files stay. So does the last backup of an earlier cluster, whose new name is logged.
+    /// Unreadable files stay. So does the last backup of an earlier cluster, whose new name goes to `warn`.
     ///
     /// # Errors
     ///
     /// The backup was not stored and none was deleted, or an old one cannot be deleted.
     pub fn save(
-        &self,
-        now: WallTime,
-        write: impl FnOnce(&mut File) -> io::Result<()>,
-    ) -> io::Result<(PathBuf, Meta)> {
-        self.save_and_warn(now, write, |text| tracing::warn!("{text}"))
-    }
-
-    /// Like [`save`](Self::save), for a command that has no log.
-    #[doc(hidden)]
-    pub fn save_and_warn(
         &self,
         now: WallTime,
         write: impl FnOnce(&mut File) -> io::Result<()>,
@@ -175,9 +165,9 @@ fn a_schedule_deletes_only_its_oldest_backups_and_only_after_a_success() {
         fs::write(directory.join(name), "").unwrap();
     }
     for now in [80, 90, 100] {
-        schedule.save(WallTime(now), |file| archive::tests::backup().write(file)).unwrap();
+        schedule.save(WallTime(now), |file| archive::tests::backup().write(file), drop).unwrap();
     }
-    schedule.save(WallTime(101), |_| Ok(())).unwrap_err();
+    schedule.save(WallTime(101), |_| Ok(()), drop).unwrap_err();
     assert_eq!(schedule.remaining(WallTime(103)), Duration::from_millis(7));
     let mut names: Vec<_> =
         fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name()).collect();
@@ -201,13 +191,13 @@ fn the_last_backup_of_a_predecessor_stays_after_it_is_overtaken() {
     ];
     let (keeps_all, mut warnings) = (Schedule { retain: 0, ..schedule.clone() }, 0);
     for now in [1, 2] {
-        keeps_all.save(WallTime(now), |file| archive::tests::backup_at(2, 50).write(file)).unwrap();
+        keeps_all
+            .save(WallTime(now), |file| archive::tests::backup_at(2, 50).write(file), drop)
+            .unwrap();
     }
     for (now, term, index, regular, kept) in steps {
         let backup = archive::tests::backup_at(term, index);
-        schedule
-            .save_and_warn(WallTime(now), |file| backup.write(file), |_| warnings += 1)
-            .unwrap();
+        schedule.save(WallTime(now), |file| backup.write(file), |_| warnings += 1).unwrap();
         let times = |it| Vec::from_iter(schedule.files(WallTime(now), it).iter().map(|it| it.0.0));
         assert_eq!([EXTENSION, KEPT].map(times), [regular, kept]);
         assert_eq!(warnings, kept.len());
@@ -222,7 +212,7 @@ fn unreadable_files_are_neither_deleted_nor_counted() {
     fs::write(directory.join("tribune-dc-4.snap"), "damaged").unwrap();
     let schedule = Schedule { directory, datacenter: "dc".into(), interval, retain: 2 };
     for now in [2, 3, 5] {
-        schedule.save(WallTime(now), |file| archive::tests::backup().write(file)).unwrap();
+        schedule.save(WallTime(now), |file| archive::tests::backup().write(file), drop).unwrap();
     }
     let left = schedule.files(WallTime(5), EXTENSION);
     assert_eq!(Vec::from_iter(left.iter().map(|it| it.0.0)), [1, 3, 4, 5]);

@@ -17,8 +17,7 @@ use crate::handle::AgentHandle;
 /// Executes a step of a download.
 pub(crate) async fn answer(agent: &AgentHandle, download: Download) -> Result<Answer, Error> {
     let (meta, body, next) = match download {
-        Download::Begin(read) => begin(agent, *read, Purpose::Backup(None)).await?,
-        Download::BeginFor(read, purpose) => begin(agent, *read, purpose).await?,
+        Download::Begin(read, purpose) => begin(agent, *read, purpose).await?,
         Download::Piece(piece) => {
             match timeout(WAIT_MAX, agent.shared().edge.downloads.take(piece)).await {
                 Ok(Some(body)) if body.is_empty() => (None, body, None),

@@ -78,16 +78,6 @@ struct Term<'a> {
 pub async fn run(
     api: &ApiClient,
     settings: &Settings,
-    log: &dyn Fn(&str),
-    stop: impl Future<Output = ()>,
-) -> Result<(), String> {
-    run_with(api, settings, &Options::default(), log, stop).await
-}
-
-/// Like [`run`], with further settings.
-pub async fn run_with(
-    api: &ApiClient,
-    settings: &Settings,
     Options { mapping, listen }: &Options,
     log: &dyn Fn(&str),
     stop: impl Future<Output = ()>,

@@ -131,7 +131,7 @@ impl Kubernetes {
         };
         Ok(block_on(&client.runtime, async {
             let mut signals = StopSignals::new().map_err(|it| format!("Error starting: {it}"))?;
-            sync::run_with(&client.api, &settings, &options, &note, async {
+            sync::run(&client.api, &settings, &options, &note, async {
                 _ = signals.next().await;
             })
             .await

@@ -341,7 +341,8 @@ impl Network {
             Event::Request(request) => {
                 let Request { from, life, id, bytes, until } = *request;
                 let pool = it.pool.as_mut().filter(|_| now < until);
-                let answer = pool.and_then(|it| it.handle_exchange(now, addr(from), bytes));
+                let answer =
+                    pool.and_then(|it| it.handle_exchange(now, addr(from), bytes, |_| false));
                 let at = now + self.delay();
                 self.push(at, from, Event::Answer { life, id, answer });
             }

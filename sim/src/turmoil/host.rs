@@ -28,7 +28,7 @@ use tribune_io::entropy::Ids;
 use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api};
-use tribune_io::join::stay_joined;
+use tribune_io::join::{Target, stay_joined};
 use tribune_io::limit::Connections;
 use tribune_io::net::Net as _;
 use tribune_io::protection::Protection;
@@ -419,13 +419,13 @@ async fn join(
     interval: Duration,
 ) {
     let port = if pool == PoolKind::Lan { GOSSIP_PORT } else { WAN_PORT };
-    let addresses = |source| {
-        let names = others.iter().filter(|_| source != Source::Stored);
+    let addresses = |target, _| {
+        let names = others.iter().filter(|_| target != Target::Source(Source::Stored));
         ready(Ok(names.map(|it| SocketAddr::new(turmoil::lookup(it.as_str()), port)).collect()))
     };
     let retry = RetryPolicy { interval, intervals_max: 0 };
     let settings = join::Settings { is_client, has_names: true, has_commands: false, retry };
-    let why = stay_joined(&agent, (pool, settings), addresses, || {}).await;
+    let why = stay_joined(&agent, pool, settings, 0, addresses, || {}).await;
     unreachable!("an agent without `retry_max` gives up: {why}");
 }
 

@@ -1,6 +1,5 @@
 //! The answers of the zone.
 
-use std::cell::Cell;
 use std::net::IpAddr;
 
 use tribune_acl::Resource;
@@ -35,28 +34,6 @@ pub fn answer(
     rng: &mut Rng,
 ) -> Answer {
     answer_in(question, (snapshot, coordinates), config, now_unix, rng, None)
-}
-
-/// Answers like [`answer`], from the excerpt of the question's [`source`]. If an alias leads to other rows, the rest
-/// of the answer is [at a server](Elsewhere::Server).
-pub fn answer_from_excerpt(
-    question: &Question<'_>,
-    (excerpt, coordinates): (Reader<'_>, &Coordinates),
-    config: &Config,
-    now_unix: u64,
-    rng: &mut Rng,
-) -> Answer {
-    let has_followed = Cell::new(false);
-    let none = |_| {
-        has_followed.set(true);
-        None
-    };
-    let mut answer =
-        answer_from_excerpts(question, (excerpt, coordinates), config, now_unix, rng, &none);
-    if has_followed.get() {
-        answer.elsewhere = Some(Elsewhere::Server);
-    }
-    answer
 }
 
 /// Answers like [`answer`], from the excerpt of the question's [`source`]. `others` returns the excerpts that aliases lead

@@ -1,9 +1,9 @@
 use proptest::proptest;
 
-use super::{ListFormat, check, expand, expand_with, is_flag_off};
+use super::{ListFormat, check, expand, is_flag_off};
 
 fn expanded(name: &str, content: impl AsRef<[u8]>) -> String {
-    match expand(name, content.as_ref()).unwrap() {
+    match expand(name, content.as_ref(), ListFormat::Json).unwrap() {
         Ok(all) => {
             all.iter().map(|it| format!("{}={}", it.path, it.value)).collect::<Vec<_>>().join("|")
         }
@@ -72,7 +72,7 @@ fn properties_may_be_in_latin_1_unless_they_claim_another_encoding() {
 #[test]
 fn the_items_of_a_list_can_have_keys_of_their_own() {
     let text = b"hosts: [a, {name: b, ports: [1]}, [c]]\nnone: []\n";
-    let settings = expand_with("a.yml", text, ListFormat::Indexed).unwrap().unwrap();
+    let settings = expand("a.yml", text, ListFormat::Indexed).unwrap().unwrap();
     let lines = Vec::from_iter(settings.iter().map(|it| format!("{}={}", it.path, it.value)));
     let want = ["hosts[0]=a", "hosts[1]/name=b", "hosts[1]/ports[0]=1", "hosts[2][0]=c", "none="];
     assert_eq!(lines, want);
@@ -213,7 +213,7 @@ proptest! {
     fn a_file_that_can_be_expanded_passes_the_check(text in r#"([aé1u&*!#=:,'"\\\[\]{} \n-]|: |<<|---){0,24}"#) {
         for name in ["a.json", "a.yml", "a.properties", ".env"] {
             let checked = check(name, text.as_bytes(), None);
-            assert!(expand(name, text.as_bytes()).unwrap().is_err() || checked.is_ok(), "{name}");
+            assert!(expand(name, text.as_bytes(), ListFormat::Json).unwrap().is_err() || checked.is_ok(), "{name}");
         }
     }
 }

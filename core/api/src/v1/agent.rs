@@ -32,7 +32,7 @@ pub use itself::{API_VERSION, Runtime, host_response};
 pub use log::{LogCall, LogLevel};
 pub use measure::{Counter, DiskSpace, Distribution, Measures, ProcessStats, Resources, Timer};
 pub use metrics::{INTERVAL_SECS, MetricsCall, Telemetry, metric_descriptions, statsd_lines};
-pub use perform::{perform, perform_within};
+pub use perform::perform;
 pub use service::ServiceRead;
 pub use stats::{
     Certificate, MemberSummary, PoolStats, ServerMember, ServerStats, Stats, ViewStats,

@@ -238,7 +238,7 @@ impl Server<'_> {
             })?;
             config[field] = secret.0.into();
         }
-        Config::parse_for(&method.kind, &config, &self.context.acl)
+        Config::parse(&method.kind, &config, &self.context.acl)
     }
 }
 

@@ -42,12 +42,9 @@ pub(crate) const DEFAULT: Properties =
 #[derive(Clone, Debug)]
 pub enum Download {
     /// Execute this read, which waits until the state is fresh enough. Then begin a backup of the state.
-    Begin(Box<Read>),
+    Begin(Box<Read>, Purpose),
     /// Return a piece of a backup that this server has begun.
     Piece(Piece),
-    /// Like `Begin`, for a client that has said what the download is for.
-    #[doc(hidden)]
-    BeginFor(Box<Read>, Purpose),
 }
 
 /// What a download is for.
@@ -109,11 +106,12 @@ pub(crate) fn save(ask: &Ask<'_>) -> Result<Plan, Error> {
     let Plan::Read(read) = plan else { return Ok(plan) };
     let read = Box::new(Read { min_index: Index(0), ..read });
     let interval = ask.filled("interval").and_then(|it| duration::parse(it).ok());
-    Ok(Plan::Download(match interval.filter(|it| !it.is_zero()) {
-        _ if ask.has("transient") => Download::BeginFor(read, Purpose::Comparison),
-        Some(interval) => Download::BeginFor(read, Purpose::Backup(Some(interval))),
-        None => Download::Begin(read),
-    }))
+    let purpose = if ask.has("transient") {
+        Purpose::Comparison
+    } else {
+        Purpose::Backup(interval.filter(|it| !it.is_zero()))
+    };
+    Ok(Plan::Download(Download::Begin(read, purpose)))
 }
 
 fn restore(ask: &Ask<'_>) -> Result<Plan, Error> {

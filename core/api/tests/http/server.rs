@@ -89,7 +89,7 @@ impl Server {
                     &Visibility::All,
                     &mut self.local,
                     |_| self.facts.clone(),
-                    self.now,
+                    (self.now, usize::MAX),
                 );
                 self.sync();
                 response

@@ -31,16 +31,7 @@ pub struct Flags<'a> {
     /// The inner sets, in the form of `set`.
     pub sets: Vec<&'a [u8]>,
     /// The flags.
-    pub rows: Vec<FlagRow<'a>>,
-}
-
-/// The flags of a set, with their details.
-#[derive(Clone, Debug)]
-pub struct FlagsWithDetails<'a> {
-    /// The page.
-    pub flags: Flags<'a>,
-    /// One for each row.
-    pub details: Vec<FlagDetails>,
+    pub rows: Vec<(FlagRow<'a>, FlagDetails)>,
 }
 
 /// What only a flag with variants has.
@@ -150,26 +141,6 @@ impl Page for Flags<'_> {
     }
 
     fn content(&self) -> Markup {
-        self.content_with(&[])
-    }
-}
-
-impl Page for FlagsWithDetails<'_> {
-    fn frame(&self) -> &Frame<'_> {
-        self.flags.frame()
-    }
-
-    fn title(&self) -> &str {
-        self.flags.title()
-    }
-
-    fn content(&self) -> Markup {
-        self.flags.content_with(&self.details)
-    }
-}
-
-impl Flags<'_> {
-    pub(crate) fn content_with(&self, details: &[FlagDetails]) -> Markup {
         let (links, folder) =
             (&self.frame.links, format!("flags/{}", String::from_utf8_lossy(self.set)));
         html! {
@@ -193,12 +164,14 @@ impl Flags<'_> {
                         "Sets" @for it in &self.sets { " " a.button href=(links.flags(it)) { (last(it)) } }
                     }
                 }
-                div #flags { (self.table(details)) }
+                div #flags { (self.table()) }
             }
             @if !self.list.is_filtered() { (self.frame.terminal(&self.commands(&folder))) }
         }
     }
+}
 
+impl Flags<'_> {
     fn commands(&self, folder: &str) -> [ShellCommand; 2] {
         let set = key_path(self.set, false);
         let base = if set.is_empty() { String::new() } else { format!("/v1/flags/{set}") };
@@ -238,8 +211,7 @@ impl Flags<'_> {
         }
     }
 
-    fn table(&self, details: &[FlagDetails]) -> Markup {
-        let plain = FlagDetails::default();
+    fn table(&self) -> Markup {
         let is_tried = !self.context.is_empty() && self.invalid.is_none();
         html! {
             @if !self.rows.is_empty() {
@@ -252,9 +224,7 @@ impl Flags<'_> {
                             th { span.vh { "Actions" } }
                         }
                     }
-                    @for (n, row) in self.rows.iter().enumerate() {
-                        (self.row(row, details.get(n).unwrap_or(&plain), is_tried))
-                    }
+                    @for (row, details) in &self.rows { (self.row(row, details, is_tried)) }
                 }
             } @else if self.sets.is_empty() { (self.list.no_match("flags")) }
             @if self.is_incomplete { p.page { "These are the first ones. The filter finds others." } }

@@ -35,20 +35,18 @@ pub use consumers::{Consumer, ConsumerList, Consumers};
 pub use datacenters::Datacenters;
 pub use editor::Editor;
 pub use failure::Failure;
-pub use flags::{FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, KillSwitch, Tried};
+pub use flags::{FlagDetails, FlagKind, FlagRow, Flags, KillSwitch, Tried};
 pub use folder::{Folder, FolderPage, Found, Preview, suggests_secret};
 pub use instance::InstanceDetails;
 pub use instances::{InstanceGroup, InstanceState, Instances};
 pub use keys::{Keys, Pane, Size, TreeRow};
 pub use locks::{Lock, Locks, Session};
 pub use node::{CheckRow, Node, NodeService};
-pub use nodes::{Agent, NodeRow, Nodes, NodesWithHealth, Role};
+pub use nodes::{Agent, NodeRow, Nodes, Role};
 pub use question::{Field, Question};
 pub use rollback::{KeyChange, RollbackPage};
 pub use search::{Hit, Search};
-#[doc(hidden)]
-pub use service::{FilteredService, Placement};
-pub use service::{Instance, Service};
+pub use service::{Instance, Placement, Service};
 pub use services::{ServiceRow, Services};
 #[doc(hidden)]
 pub use status::{ChangedKey, Status, StatusLine};

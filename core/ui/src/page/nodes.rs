@@ -27,15 +27,6 @@ pub struct Nodes<'a> {
     pub rows: Vec<NodeRow<'a>>,
 }
 
-/// The list of nodes, each with the health of its own checks. A failing service does not make its node critical.
-#[derive(Clone, Debug)]
-pub struct NodesWithHealth<'a> {
-    /// The page.
-    pub nodes: Nodes<'a>,
-    /// One for each row.
-    pub health: Vec<Health>,
-}
-
 /// A node in the list.
 #[derive(Clone, Debug)]
 pub struct NodeRow<'a> {
@@ -45,6 +36,8 @@ pub struct NodeRow<'a> {
     pub address: &'a str,
     /// The agent.
     pub agent: Agent<'a>,
+    /// The health of its own checks. A failing service does not make its node critical.
+    pub health: Health,
     /// The checks of the node and its services.
     pub checks: Counts,
     /// The failing checks, the worst first.
@@ -97,26 +90,6 @@ impl Page for Nodes<'_> {
     }
 
     fn content(&self) -> Markup {
-        self.content_with(&Vec::from_iter(self.rows.iter().map(|it| it.checks.worst())))
-    }
-}
-
-impl Page for NodesWithHealth<'_> {
-    fn frame(&self) -> &Frame<'_> {
-        self.nodes.frame()
-    }
-
-    fn title(&self) -> &str {
-        self.nodes.title()
-    }
-
-    fn content(&self) -> Markup {
-        self.nodes.content_with(&self.health)
-    }
-}
-
-impl Nodes<'_> {
-    fn content_with(&self, health: &[Health]) -> Markup {
         let total = self.list.total(self.counts);
         html! {
             div.top { h1 { "Nodes" } div.end { (live()) } }
@@ -141,7 +114,7 @@ impl Nodes<'_> {
                             th.r { "Changed" }
                         }
                     }
-                    @for (row, health) in self.rows.iter().zip(health) { (self.row(row, *health)) }
+                    @for row in &self.rows { (self.row(row)) }
                 }
                 @let names = Vec::from_iter(self.rows.iter().map(|it| it.name));
                 (self.frame.selection(&[Action::MaintenanceOn, Action::MaintenanceOff, Action::RemoveNode], &names))
@@ -155,14 +128,16 @@ impl Nodes<'_> {
             }
         }
     }
+}
 
-    fn row(&self, row: &NodeRow<'_>, health: Health) -> Markup {
+impl Nodes<'_> {
+    fn row(&self, row: &NodeRow<'_>) -> Markup {
         html! {
-            tbody id={ "n-" (segment(row.name)) } data-state=(health.class()) {
+            tbody id={ "n-" (segment(row.name)) } data-state=(row.health.class()) {
                 tr {
                     td { @if self.frame.may_write(Resource::Node, row.name) { (checkbox(row.name, row.name)) } }
                     td {
-                        a.name href=(self.frame.links.node(row.name)) { (health.symbol()) (row.name) }
+                        a.name href=(self.frame.links.node(row.name)) { (row.health.symbol()) (row.name) }
                     }
                     td { (row.checks.bars()) }
                     td.w2 { code { (row.address) } " " (copy(row.address, "address")) }

@@ -27,12 +27,18 @@ pub struct Service<'a> {
     pub tags: Vec<&'a str>,
     /// All instances, also those on other pages.
     pub counts: Counts,
+    /// The instances that match the filter of the list.
+    pub matching: Counts,
+    /// Why the filter is invalid. All instances are shown then.
+    pub invalid_filter: Option<String>,
     /// The versions of the instances, with the number of instances and of those that do not pass.
     pub versions: Vec<(&'a str, usize, usize)>,
     /// The number of the page.
     pub list: &'a List,
     /// The instances on this page, the worst first.
     pub instances: Vec<Instance<'a>>,
+    /// One for each of these instances.
+    pub placements: Vec<Placement>,
     /// The newest changes of its checks.
     pub history: Vec<Event<'a>>,
     /// Metadata that all instances have.
@@ -49,17 +55,6 @@ pub struct Service<'a> {
     pub ports: Vec<i64>,
     /// The weights of passing instances and of those with a warning, if all have the same.
     pub weights: Option<(i64, i64)>,
-}
-
-/// A [`Service`] whose instances are those that match the filter of its list.
-#[derive(Clone, Debug)]
-#[allow(missing_docs)] // As in the list of services.
-pub struct FilteredService<'a> {
-    pub service: Service<'a>,
-    pub matching: Counts,
-    pub invalid_filter: Option<String>,
-    /// One for each instance on the page.
-    pub placements: Vec<Placement>,
 }
 
 /// Which share of the traffic an instance gets.
@@ -113,48 +108,22 @@ impl Page for Service<'_> {
     }
 
     fn content(&self) -> Markup {
-        self.content_with(self.counts, None, &[])
-    }
-}
-
-impl Page for FilteredService<'_> {
-    fn frame(&self) -> &Frame<'_> {
-        self.service.frame()
-    }
-
-    fn title(&self) -> &str {
-        self.service.title()
-    }
-
-    fn content(&self) -> Markup {
-        self.service.content_with(self.matching, self.invalid_filter.as_deref(), &self.placements)
-    }
-}
-
-impl Service<'_> {
-    fn content_with(
-        &self,
-        matching: Counts,
-        why_invalid: Option<&str>,
-        placements: &[Placement],
-    ) -> Markup {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
         let title =
             html! { (self.counts.of_service().symbol()) (self.name) (self.counts.service_label()) };
-        let nowhere = Placement::default();
         let columns = OptionalColumns {
-            has_zones: placements.iter().any(|it| !it.zone.is_empty()),
-            has_weights: placements.iter().any(|it| it.weight.is_some()),
+            has_zones: self.placements.iter().any(|it| !it.zone.is_empty()),
+            has_weights: self.placements.iter().any(|it| it.weight.is_some()),
         };
         html! {
             (heading(&breadcrumbs, &title, &self.actions()))
             (self.frame.result())
             (self.facts())
             @if FILTER_MIN <= self.counts.total() || self.list.is_filtered() {
-                (self.list.controls(matching, "instances", "Id, node, address, zone, tag or expression"))
+                (self.list.controls(self.matching, "instances", "Id, node, address, zone, tag or expression"))
             }
-            @if let Some(why) = why_invalid { (invalid_filter(why)) }
+            @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
             table {
                 thead {
                     tr {
@@ -170,18 +139,20 @@ impl Service<'_> {
                         th.r { "Changed" }
                     }
                 }
-                @for (n, instance) in self.instances.iter().enumerate() {
-                    (self.row(instance, columns, placements.get(n).unwrap_or(&nowhere)))
+                @for (instance, placement) in self.instances.iter().zip(&self.placements) {
+                    (self.row(instance, columns, placement))
                 }
             }
             (self.frame.selection(&ACTIONS, &[self.name]))
-            (self.list.pager(self.list.total(matching), "instance"))
+            (self.list.pager(self.list.total(self.matching), "instance"))
             (consumers::in_page(&self.frame))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (self.frame.terminal(&self.commands()))
         }
     }
+}
 
+impl Service<'_> {
     fn actions(&self) -> Markup {
         let for_all = |it: Action| it.link(&format!("{}: all", it.label()), &[("all", "1")]);
         html! {

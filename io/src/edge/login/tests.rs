@@ -20,6 +20,10 @@ use super::request::DOCUMENT_LEN_MAX;
 use super::verifier::*;
 use super::*;
 
+fn parse(kind: &str, config: &Value) -> Config {
+    Config::parse(kind, config, &tribune_api::acl::Settings::default()).unwrap().0
+}
+
 /// An HTTPS server with a document for each path. It records its requests.
 #[derive(Default)]
 struct Issuer {
@@ -126,7 +130,7 @@ async fn a_static_key_accepts_only_its_own_signatures() {
         ];
         let certificate = rcgen::CertificateParams::default().self_signed(&pair).unwrap();
         for pem in [pair.public_key_pem(), certificate.pem()] {
-            let config = Config::parse("jwt", &json!({ "JWTValidationPubKeys": [pem] })).unwrap();
+            let config = parse("jwt", &json!({ "JWTValidationPubKeys": [pem] }));
             Verifier::default().verify(&config, &jwt).await.unwrap();
             for jwt in &forged {
                 Verifier::default().verify(&config, jwt).await.unwrap_err();
@@ -140,7 +144,7 @@ async fn an_unknown_key_is_fetched_once_a_minute_and_a_removed_one_expires() {
     let (issuer, verifier) = (Issuer::start().await, Verifier::default());
     let config =
         json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": issuer.certificate });
-    let config = Config::parse("jwt", &config).unwrap();
+    let config = parse("jwt", &config);
     let login = async |jwt: &str| {
         (verifier.verify(&config, jwt).await.is_ok(), issuer.requests.lock().unwrap().len())
     };
@@ -161,7 +165,7 @@ async fn the_last_keys_work_for_an_hour_while_the_issuer_fails() {
     let (issuer, verifier) = (Issuer::start().await, Verifier::default());
     let config =
         json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": issuer.certificate });
-    let config = Config::parse("jwt", &config).unwrap();
+    let config = parse("jwt", &config);
     let login = async |jwt: &str| verifier.verify(&config, jwt).await.map(drop);
     let (other, jwt) = (issuer.rotate("0"), issuer.rotate("1"));
     assert_eq!(login(&jwt).await, Ok(()));
@@ -182,7 +186,7 @@ async fn a_login_with_a_known_key_does_not_wait_for_a_silent_issuer() {
     let (issuer, verifier) = (Issuer::start().await, Verifier::default());
     let config =
         json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": issuer.certificate });
-    let config = Config::parse("jwt", &config).unwrap();
+    let config = parse("jwt", &config);
     // The login is polled once.
     let at_once = async |jwt: &str| {
         tokio::select! {
@@ -214,7 +218,7 @@ async fn discovery_accepts_only_a_short_direct_answer_of_the_trusted_issuer() {
     let (url, jwt) = (issuer.url.as_str(), issuer.rotate("1"));
     issuer.publish("/long", json!({ "keys": [], "more": "x".repeat(DOCUMENT_LEN_MAX) }));
     let config = json!({ "OIDCDiscoveryURL": url, "OIDCDiscoveryCACert": issuer.certificate });
-    let config = Config::parse("jwt", &config).unwrap();
+    let config = parse("jwt", &config);
     for (name, keys, want) in [
         (url, format!("{url}/keys"), "Ok("),
         ("https://other", format!("{url}/keys"), "calls itself"),
@@ -237,7 +241,7 @@ async fn kubernetes_names_the_service_account_of_a_token() {
     let api = Issuer::start().await;
     let config =
         json!({ "Host": api.url, "CACert": api.certificate, "ServiceAccountJWT": "a.b.c\n" });
-    let config = Config::parse("kubernetes", &config).unwrap();
+    let config = parse("kubernetes", &config);
     api.publish("/api/v1/namespaces/shop/serviceaccounts/web", json!({}));
     let annotations = json!({ "consul.hashicorp.com/service-name": "new" });
     api.publish(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use tribune_base::duration;
 use tribune_io::backup::archive::Backup;
 use tribune_io::backup::file::Schedule;
@@ -85,7 +85,8 @@ async fn attempt(schedule: &Schedule, agent: &AgentHandle) -> Round {
 
 fn save_if_due(schedule: &Schedule, backup: &Backup) -> Round {
     let saved = schedule.remaining(clock::wall()).is_zero().then(|| {
-        let (path, meta) = schedule.save(clock::wall(), |file| backup.write(file)).map_err(|error| {
+        let saved = schedule.save(clock::wall(), |file| backup.write(file), |text| warn!("{text}"));
+        let (path, meta) = saved.map_err(|error| {
             error!(directory = %schedule.directory.display(), %error, "the scheduled backup failed");
             error.to_string()
         })?;

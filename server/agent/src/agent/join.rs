@@ -10,7 +10,7 @@ use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
 use tribune_io::handle::AgentHandle;
-use tribune_io::join::{Early, Target, stay_joined_with_providers};
+use tribune_io::join::{Early, Target, stay_joined};
 
 use self::search::Search;
 use super::rejoin::StoredMembers;
@@ -108,15 +108,8 @@ impl Pool {
             tokio::spawn(systemd::ready(agent.clone(), Arc::clone(&joined)));
         }
         let on_ready = || joined.notify_one();
-        let why = stay_joined_with_providers(
-            agent,
-            self.pool,
-            settings,
-            commands.len(),
-            addresses,
-            on_ready,
-        )
-        .await;
+        let why =
+            stay_joined(agent, self.pool, settings, commands.len(), addresses, on_ready).await;
         Failed::new(format!("{}: max join retry exhausted", self.key("retry_join")), why)
     }
 

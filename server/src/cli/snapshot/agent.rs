@@ -66,7 +66,7 @@ impl Agent {
         let warn = |text| terminal.note(format!("Warning: {text}."));
         let query = [("interval", &*duration::format(self.interval))];
         let (path, meta) =
-            schedule.save_and_warn(clock::wall(), |file| download(client, &query, file), warn)?;
+            schedule.save(clock::wall(), |file| download(client, &query, file), warn)?;
         terminal.line(format!("Saved and verified {} to index {}", path.display(), meta.index));
         Ok(())
     }

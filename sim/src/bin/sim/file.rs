@@ -107,7 +107,7 @@ impl Arguments {
         // A reader may have closed the pipe.
         _ = std::io::stdout().write_all(text.as_bytes());
         let title = format!("{title}, seed {seed}");
-        let page = || chart::draw_run_below(&report.html(&scenario, &title), &run, &title);
+        let page = || chart::draw_run(&report.html(&scenario, &title), &run, &title);
         save(html, page).map_err(without_line)?;
         Ok(has_passed)
     }

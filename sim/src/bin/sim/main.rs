@@ -505,7 +505,7 @@ fn run_scenario(
             simulated / thread_time().saturating_sub(cpu).as_secs_f64().max(1e-9),
             run.acknowledged
         );
-        save(html.as_deref(), || chart::draw_run(run, &format!("{scenario} {seed}")))?;
+        save(html.as_deref(), || chart::draw_run("", run, &format!("{scenario} {seed}")))?;
     } else if html.is_some() {
         eprintln!(
             "Warning: only scenarios with several datacenters are drawn, so --html writes no file."

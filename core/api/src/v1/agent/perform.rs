@@ -34,18 +34,9 @@ impl AgentCall {
 /// If there is a number too, hold the response back until [`LocalServices::is_settled`] confirms this
 /// change: only then is it saved and in the catalog. [`AgentCall::Leave`] and [`AgentCall::Reload`]
 /// only get their response here.
+///
+/// Refuses a [list](AgentCall::is_list) whose text would take more than `len_max` bytes of memory.
 pub fn perform(
-    call: AgentCall,
-    visibility: &Visibility,
-    local: &mut LocalServices,
-    facts: impl FnOnce(&LocalServices) -> NodeFacts,
-    now: Instant,
-) -> (Response, Option<ChangeSeq>) {
-    perform_within(call, visibility, local, facts, (now, usize::MAX))
-}
-
-/// Like [`perform`], but refuses a [list](AgentCall::is_list) whose text would take more than `len_max` bytes of memory.
-pub fn perform_within(
     call: AgentCall,
     visibility: &Visibility,
     local: &mut LocalServices,

@@ -58,17 +58,13 @@ pub struct ClaimRules {
 }
 
 impl Config {
-    /// Parses the configuration of an auth method whose `Type` is `kind`.
+    /// Parses the configuration of an auth method whose `Type` is `kind`. For `oidc`, it also returns the client that
+    /// gets the JWTs.
     ///
     /// # Errors
     ///
     /// It is invalid. The text says what to correct.
-    pub fn parse(kind: &str, config: &Value) -> Result<Self, Error> {
-        Self::parse_for(kind, config, &Settings::default()).map(|it| it.0)
-    }
-
-    /// Also returns the client that gets the JWTs, if the type is `oidc`.
-    pub(super) fn parse_for(
+    pub fn parse(
         kind: &str,
         config: &Value,
         acl: &Settings,

@@ -448,7 +448,7 @@ fn a_state_lasts_ten_minutes_for_one_provider_also_across_a_new_cluster_key() {
         let config = json!({ "OIDCDiscoveryURL": url, "OIDCClientID": "a", "OIDCClientSecret": "b", "AllowedRedirectURIs": "http://c" });
         let mut context = crate::plan::Context::new("dc1", "n1");
         context.cluster_keys = ClusterKeys(keys.iter().map(|it| ClusterKey([*it; 32])).collect());
-        let client = super::Config::parse_for("oidc", &config, &context.acl).unwrap().1.unwrap();
+        let client = super::Config::parse("oidc", &config, &context.acl).unwrap().1.unwrap();
         let (state, reset) = (&tribune_state::Store::default().snapshot(), Default::default());
         let mut server =
             Server { state, context: &context, now: WallTime(now), reset, new_id: &mut || Uuid(2) };

@@ -5,6 +5,7 @@ use tribune_base::time::WallTime;
 use tribune_state::acl::BindingRule;
 
 use super::{Claims, Config};
+use crate::v1::acl::Settings;
 use crate::wire::error::Error;
 
 fn config(more: &str) -> Result<Config, Error> {
@@ -14,7 +15,7 @@ fn config(more: &str) -> Result<Config, Error> {
         "ListClaimMappings": { "groups": "groups" },
     });
     config.as_object_mut().unwrap().append(object(more).as_object_mut().unwrap());
-    Config::parse("jwt", &config)
+    Config::parse("jwt", &config, &Settings::default()).map(|it| it.0)
 }
 
 fn object(hcl: &str) -> Value {

@@ -8,9 +8,7 @@ use tribune_base::json::base64;
 use tribune_base::time::WallTime;
 use tribune_state::Topic;
 use tribune_state::kv::{self, Entry};
-use tribune_ui::page::{
-    Field, FlagDetails, FlagKind, FlagRow, Flags, FlagsWithDetails, KillSwitch, Tried,
-};
+use tribune_ui::page::{Field, FlagDetails, FlagKind, FlagRow, Flags, KillSwitch, Tried};
 use tribune_ui::{Action, List, Section};
 
 use super::form::{Fields, no_such_form};
@@ -68,7 +66,7 @@ impl FlagsPage {
         let valid =
             context.as_ref().and_then(|(context, now)| Some((context.as_ref().ok()?, *now)));
         let entries = flags.iter().take(ROWS_MAX).filter_map(|it| cx.snapshot.kv_get(it).1);
-        let (rows, details) = entries.map(|it| self.row(it, valid)).unzip();
+        let rows = entries.map(|it| self.row(it, valid)).collect();
         let flags = Flags {
             frame: frame(place, Section::Flags, cx),
             set: &self.folder[FOLDER.len()..],
@@ -79,7 +77,7 @@ impl FlagsPage {
             sets: sets.iter().take(ROWS_MAX).map(|it| &it[FOLDER.len()..]).collect(),
             rows,
         };
-        document(&FlagsWithDetails { flags, details }, cx)
+        document(&flags, cx)
     }
 
     fn form(&self) -> question::Content {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use tribune_state::Node;
-use tribune_ui::page::{NodeRow, Nodes, NodesWithHealth};
+use tribune_ui::page::{NodeRow, Nodes};
 use tribune_ui::{Counts, Health, List, Order, Section};
 
 use super::Place;
@@ -43,14 +43,13 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
             sort::by_key(&mut found, |it| Reverse(cx.snapshot.node_checks(&it.0.name).1.len()));
         }
     }
-    let (rows, health) =
-        list.on_page(found.iter()).map(|(node, health)| (row(node, cx), *health)).unzip();
+    let rows = list.on_page(found.iter()).map(|(node, health)| row(node, *health, cx)).collect();
     let nodes =
         Nodes { frame: frame(place, Section::Nodes, cx), list, invalid_filter, counts, rows };
-    document(&NodesWithHealth { nodes, health }, cx)
+    document(&nodes, cx)
 }
 
-fn row<'a>(node: &'a Node, cx: &QueryContext<'a>) -> NodeRow<'a> {
+fn row<'a>(node: &'a Node, health: Health, cx: &QueryContext<'a>) -> NodeRow<'a> {
     let (_, all) = cx.snapshot.node_checks(&node.name);
     let mut checks = Counts::default();
     all.iter().for_each(|it| checks.add(check_health(it), 1));
@@ -61,6 +60,7 @@ fn row<'a>(node: &'a Node, cx: &QueryContext<'a>) -> NodeRow<'a> {
         (name.as_str(), *it)
     });
     NodeRow {
+        health,
         name: &node.name,
         address: &node.address,
         agent: agent(&node.name, cx),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_state::history::HealthChange;
 use tribune_state::{HealthInstance, Node, Status};
-use tribune_ui::page::{FilteredService, Instance, Placement, Service};
+use tribune_ui::page::{Instance, Placement, Service};
 use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
@@ -59,14 +59,21 @@ pub(super) fn render(
     let services: Vec<_> = instances.iter().map(|it| it.service).collect();
     let ports: BTreeSet<_> = services.iter().map(|it| it.port).filter(|it| *it != 0).collect();
     let has_one_weight = services.iter().all(|it| it.weights == first.weights);
+    let placement = |it: &&HealthInstance<'_>| Placement {
+        zone: it.service.locality().zone,
+        weight: (!has_one_weight).then_some(it.service.weights.passing),
+    };
     let page = Service {
         frame,
         name: &first.name,
         tags: tags.into_iter().map(String::as_str).collect(),
         counts,
+        matching,
+        invalid_filter,
         versions,
         list,
         instances: shown.iter().map(|it| instance(it, &history, cx)).collect(),
+        placements: shown.iter().map(placement).collect(),
         history: events(&history, &services, cx),
         domain: &cx.context.domain,
         dashboard: dashboard(&first.name, cx),
@@ -82,12 +89,7 @@ pub(super) fn render(
         queries: queries.map(|it| it.name.as_str()).filter(|it| !it.is_empty()).collect(),
         config: has_config.then_some(folder),
     };
-    let placement = |it: &&HealthInstance<'_>| Placement {
-        zone: it.service.locality().zone,
-        weight: (!has_one_weight).then_some(it.service.weights.passing),
-    };
-    let placements = shown.iter().map(placement).collect();
-    (200, document(&FilteredService { service: page, matching, invalid_filter, placements }, cx))
+    (200, document(&page, cx))
 }
 
 fn matches(it: &HealthInstance<'_>, condition: &Condition, cx: &QueryContext<'_>) -> bool {

@@ -126,7 +126,7 @@ impl SourceOptions {
             return None;
         }
         let lists = if self.expand_lists { ListFormat::Indexed } else { ListFormat::Json };
-        syntax::expand_with(name, content, lists)
+        syntax::expand(name, content, lists)
     }
 }
 
@@ -184,5 +184,5 @@ pub(super) fn residue(key: &str, value: &[u8]) -> Option<&'static str> {
         return Some("its byte order mark, CR LF or UTF-16");
     }
     // A parser ignores it.
-    syntax::expand(key, value).is_none().then_some("its final line break")
+    syntax::expand(key, value, ListFormat::Json).is_none().then_some("its final line break")
 }

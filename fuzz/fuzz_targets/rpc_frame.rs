@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use tribune_base::cbor;
 use tribune_core::rpc::Frame;
 use tribune_fuzz::fuzz_target;
-use tribune_io::rpc::{Preamble, frame};
+use tribune_io::frame;
+use tribune_io::rpc::Preamble;
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((first, rest)) = bytes.split_first() else { return };

@@ -15,6 +15,5 @@ pub mod cli;
 #[cfg(test)]
 mod reference;
 
-pub use tribune_agent::{agent, config, log, pid, signal};
-use tribune_agent::{remote_exec, watch};
+use tribune_agent::{agent, config, log, remote_exec, signal, watch};
 use tribune_client::{self as client, program, text};

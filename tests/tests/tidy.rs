@@ -105,8 +105,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "sim",
         &[
-            "acl", "agent", "api", "base", "core", "golden", "gossip", "io", "local", "raft",
-            "shell", "state", "wal", "xds",
+            "acl", "agent", "api", "base", "client", "core", "golden", "gossip", "io", "local",
+            "raft", "shell", "state", "wal", "xds",
         ],
         &[
             "bytes",
@@ -446,17 +446,14 @@ const IO_LAYERS: &[&str] = &[
     "compat",
 ];
 
-/// The modules of its own crate that the files of a module import. Tests may import more, and `pub use` only keeps the
-/// path of an item that has moved.
+/// The modules of its own crate that the files of a module import. Tests may import more.
 fn imports_of(module: &str) -> Vec<(PathBuf, String)> {
     let import = regex::Regex::new(r"\bcrate::(\w+|\{[^}]*\})").unwrap();
     let (folder, mut all) = (root().join(module), Vec::new());
     let files = files_below(&folder, "rs").into_iter().chain([folder.with_extension("rs")]);
     for file in files.filter(|it| it.exists() && !it.ends_with("handshake_tests.rs")) {
         let text = fs::read_to_string(&file).unwrap();
-        let code = text
-            .lines()
-            .filter(|it| !it.trim_start().starts_with("//") && !it.starts_with("pub use "));
+        let code = text.lines().filter(|it| !it.trim_start().starts_with("//"));
         for found in code.flat_map(|it| import.captures_iter(it)) {
             let names = found[1].trim_matches(['{', '}']).split(", ");
             all.extend(names.map(|it| (file.clone(), it.split("::").next().unwrap().to_owned())));

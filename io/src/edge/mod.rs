@@ -19,7 +19,7 @@ pub(crate) mod forwarded;
 mod held;
 pub mod http;
 pub mod login;
-pub(crate) mod observation;
+pub mod observation;
 pub mod protection;
 mod shared_surveys;
 pub(crate) mod state;

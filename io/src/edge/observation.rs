@@ -24,7 +24,7 @@ use super::survey;
 use super::traffic::traffic;
 use crate::gossip;
 use crate::handle::AgentHandle;
-use crate::observe::observer::machine;
+use crate::platform::machine;
 
 /// Answers a call about the process. `None`: the agent has to answer it.
 pub(crate) async fn answer(

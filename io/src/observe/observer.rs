@@ -1,7 +1,5 @@
 //! Keeps what the process knows about itself, for metrics, diagnoses and `/v1/agent/self`.
 
-pub use crate::platform::machine;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,8 +11,6 @@ use tribune_core::subscription::MISSED_MAX;
 use tribune_core::{Event, PoolKind};
 use tribune_gossip::Change;
 use tribune_state::catalog::Name;
-
-pub use crate::edge::observation::{diagnose, numbers, report, sample};
 
 /// The observations of a process. Reads and writes of clients never wait for them.
 #[derive(Debug, Default)]

@@ -20,13 +20,13 @@ use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcErr
 use super::alarm::Alarm;
 use super::codec;
 use super::duplex::{Duplex, Progress};
-use super::frame;
 use super::handshake::{Policy, Remote, Session};
 use super::outbox::Outbox;
 use super::pool::{CallResult, Kind, Queued};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc, probe};
 use crate::admission::MemoryBudget;
+use crate::frame;
 use crate::net::Net;
 use crate::tls::Stream;
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use tribune_base::time::Duration;
 use tribune_core::admission::{CanAllocate, QUEUE_TIMEOUT};
 
-use super::frame;
+use crate::frame;
 use crate::memory::can_allocate;
 
 /// A stream with a buffer for each direction.

@@ -13,7 +13,8 @@ use tribune_base::id::ServerId;
 use tribune_core::rpc::{Kinship, Peer, Role};
 
 use super::preamble::{HandshakeError, HandshakeRefusal, LEN_MAX, MAGIC, Preamble};
-use super::{Limits, Rpc, frame};
+use super::{Limits, Rpc};
+use crate::frame;
 use crate::gossip::Guard;
 use crate::net;
 use crate::tls::{AgentTls, Presented, Stream};

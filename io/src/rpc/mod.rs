@@ -87,7 +87,6 @@ use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
 use crate::admission::MemoryBudget;
-pub use crate::frame;
 pub(crate) use crate::gossip::Guard;
 use crate::throttle::LogThrottle;
 use crate::tls::AgentTls;

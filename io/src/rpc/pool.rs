@@ -15,9 +15,9 @@ use tribune_raft::ProbeResult;
 
 use super::codec;
 use super::conn::Conn;
-use super::frame::Payload;
 use super::probe::{self, Subject};
 use super::{Limits, Rpc};
+use crate::frame::Payload;
 use crate::net::Net;
 
 /// Sends frames to other agents. No method waits for a peer.

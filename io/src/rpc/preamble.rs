@@ -12,7 +12,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_core::rpc::{Kinship, Origins};
 
-use super::frame::{self, FrameError};
+use crate::frame::{self, FrameError};
 use crate::tls::IdentityError;
 
 /// The first data that an agent sends on a connection.

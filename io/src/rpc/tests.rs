@@ -20,7 +20,8 @@ use tribune_core::rpc::{Call, CallId, Channel, Frame, Reply, RpcError};
 use tribune_core::{PoolKind, ServerMessage};
 
 use super::preamble::MAGIC;
-use super::{CallResult, Limits, Pool, Preamble, Received, Responses, Rpc, Server, frame};
+use super::{CallResult, Limits, Pool, Preamble, Received, Responses, Rpc, Server};
+use crate::frame;
 use crate::net::{Net as _, TokioNet};
 
 /// Server 2, which accepts connections, with the frames that it has received.

@@ -380,7 +380,7 @@ async fn serve(
 ) -> Result<Stopped, Failed> {
     let mut security = live.credentials.start(&agent);
     agent.observer().configure(shown::observed(config, config));
-    tribune_io::observer::sample(&agent).await;
+    tribune_io::edge::observation::sample(&agent).await;
     let (stop, stopping) = watch::channel(false);
     let signals = Signals::new().map_err(|it| Failed::new("signals", it));
     // The channel holds one request for a reload while another is in progress.

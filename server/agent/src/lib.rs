@@ -13,14 +13,8 @@ pub mod agent;
 pub mod config;
 pub mod log;
 mod platform;
-pub mod signal;
-
-// The commands share these modules with the agent. They may change in any release.
-#[doc(hidden)]
 pub mod remote_exec;
-#[doc(hidden)]
+pub mod signal;
 pub mod watch;
 
-pub use tribune_client::pid;
-#[doc(hidden)]
-pub use tribune_client::{self as client, program, text};
+use tribune_client::{self as client, pid, program, text};

@@ -8,7 +8,6 @@ use std::process::ExitStatus;
 use tokio::process::Command;
 
 use crate::describe;
-pub use crate::supervisor::ProcessGroup;
 
 /// A program and its arguments.
 #[derive(Clone, Debug, Eq, PartialEq)]

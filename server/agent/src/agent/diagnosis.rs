@@ -5,15 +5,15 @@ use std::time::Duration;
 use tracing::{error, info, warn};
 use tribune_api::diagnosis::{Diagnosis, Finding, Lasting, Severity};
 use tribune_api::error::Error;
+use tribune_io::edge::observation;
 use tribune_io::handle::AgentHandle;
-use tribune_io::observer;
 
 /// Repeats the diagnosis as long as the future is polled.
 pub(super) async fn run(agent: AgentHandle) {
     let mut lasting = Lasting::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        observer::sample(&agent).await;
+        observation::sample(&agent).await;
         let Ok(diagnosis) = examine(&agent, &lasting).await else { continue };
         let (begun, ended) = lasting.update(diagnosis.findings);
         // `Readiness` logs outages, and does so sooner.
@@ -31,11 +31,11 @@ async fn examine(agent: &AgentHandle, lasting: &Lasting) -> Result<Diagnosis, Er
     let is_server = agent.view().is_server;
     if is_server
         || lasting.findings().iter().any(Finding::is_closed_port)
-        || observer::numbers(agent).await?.0.known_servers == 0
+        || observation::numbers(agent).await?.0.known_servers == 0
     {
-        return observer::diagnose(agent).await;
+        return observation::diagnose(agent).await;
     }
-    let report = observer::report(agent).await?;
+    let report = observation::report(agent).await?;
     Ok(Diagnosis { node: report.node, findings: report.findings, ..Diagnosis::default() })
 }
 

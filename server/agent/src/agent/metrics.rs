@@ -8,10 +8,11 @@ use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{info, warn};
 use tribune_api::agent::{INTERVAL_SECS, statsd_lines};
+use tribune_io::clock;
+use tribune_io::edge::observation;
 use tribune_io::handle::AgentHandle;
 use tribune_io::resolver::resolve;
 use tribune_io::tls::Connector;
-use tribune_io::{clock, observer};
 
 use crate::config::MetricsSink;
 
@@ -24,7 +25,7 @@ pub(super) async fn run(agent: AgentHandle, sinks: Vec<MetricsSink>) {
         interval.tick().await;
         agent.meter().end_interval(clock::wall());
         for (sink, has_failed) in &mut sinks {
-            let Ok((stats, process)) = observer::numbers(&agent).await else { break };
+            let Ok((stats, process)) = observation::numbers(&agent).await else { break };
             let lines = statsd_lines(&stats, &process, sink.tags.as_deref());
             let sent =
                 timeout(SEND_MAX, send(sink, &lines)).await.unwrap_or_else(|it| Err(it.into()));

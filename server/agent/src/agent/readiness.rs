@@ -5,8 +5,8 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use tribune_base::time::Duration;
 use tribune_core::{Call, PoolKind, Reply};
+use tribune_io::edge::observation;
 use tribune_io::handle::AgentHandle;
-use tribune_io::observer;
 
 use super::{diagnosis, watches};
 use crate::client::ApiClient;
@@ -65,7 +65,7 @@ impl Readiness {
 
     /// Logs what this agent waits for.
     async fn explain(&self) {
-        let findings = observer::diagnose(&self.agent).await.unwrap_or_default().findings;
+        let findings = observation::diagnose(&self.agent).await.unwrap_or_default().findings;
         match findings.iter().find(|it| it.is_exclusion() || it.is_outage() || it.is_closed_port())
         {
             Some(finding) => diagnosis::log(finding),

@@ -19,8 +19,9 @@ use tribune_base::json;
 use tribune_io::handle::AgentHandle;
 use tribune_io::{entropy, tail};
 
+use crate::client::supervisor::ProcessGroup;
 use crate::client::{ApiClient, RequestError};
-use crate::program::{ProcessGroup, Program};
+use crate::program::Program;
 use crate::remote_exec::{Announcement, Job};
 use crate::watch::{Plan, Step, Watcher};
 

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
 use serde_json::Value;
-use tribune_io::observer::machine::process_identity;
+use tribune_io::platform::machine::process_identity;
 
 /// A recording in progress.
 pub(super) struct Profile {

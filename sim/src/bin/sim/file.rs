@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use clap::ValueEnum;
-use tribune_agent::text::{self, one_line};
+use tribune_client::text::{self, one_line};
 use tribune_sim::chart;
 use tribune_sim::scenario::{self, Mistake, Report, Scenario, Timeline, WorstCase};
 use tribune_sim::swarm::processors;

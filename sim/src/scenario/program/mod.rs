@@ -14,8 +14,8 @@ use std::rc::Rc;
 use hyper::HeaderMap;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tribune_agent::text::one_line;
 use tribune_base::time::Duration;
+use tribune_client::text::one_line;
 use tribune_io::net::Net;
 
 use super::report::{Kind, Report, Sample};

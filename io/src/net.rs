@@ -92,7 +92,6 @@ pub trait Listener: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
     /// Returns a connection as a socket of the operating system, if it is plain TCP.
-    #[doc(hidden)]
     fn into_tcp(stream: Self::Stream) -> Result<TcpStream, Self::Stream> {
         Err(stream)
     }

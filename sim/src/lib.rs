@@ -31,13 +31,11 @@ pub mod chart;
 pub mod choice;
 mod client;
 pub mod containers;
-#[doc(hidden)]
 pub mod fuzz;
 pub mod linearize;
 pub mod oracle;
 pub mod plan;
 pub mod pool;
-#[doc(hidden)]
 pub mod scenario;
 pub mod shrink;
 pub mod swarm;

@@ -563,25 +563,6 @@ fn the_files_of_the_edge_import_each_other_in_no_circle() {
     assert!(imports.is_empty(), "{imports:#?}");
 }
 
-/// Each crate says whether other programs may use it, and a library shows how.
-#[test]
-fn crates_are_libraries_with_an_example_or_parts_of_the_binary() {
-    let shipped = LAYERS
-        .iter()
-        .map(|it| it.0)
-        .filter(|it| ["core", "io", "server"].iter().any(|top| it.starts_with(top)));
-    for package in shipped {
-        let text = fs::read_to_string(root().join(package).join("src/lib.rs")).unwrap();
-        let is_library = ["core/gossip", "core/raft", "core/wal"].contains(&package);
-        assert_eq!(
-            text.contains("This crate is a part of the `tribune` binary"),
-            !is_library,
-            "{package}"
-        );
-        assert_eq!(root().join(package).join("examples").exists(), is_library, "{package}");
-    }
-}
-
 /// One function opens all outgoing connections, so that each of them gets the same options.
 #[test]
 fn outgoing_connections_are_opened_in_one_file() {

@@ -10,15 +10,11 @@ mod ports;
 mod selection;
 mod zones;
 
-#[doc(hidden)]
 pub use tribune_state::Weights;
-#[doc(hidden)]
 pub use tribune_state::catalog::Condition;
 
 pub(crate) use self::draw::{Order, shuffle};
 pub(crate) use self::lookup::ServiceLookup;
-#[doc(hidden)]
 pub use self::ports::{TagAndPort, port_named};
-#[doc(hidden)]
 pub use self::selection::{InstanceGroup, InstanceState, Placement, Rules, Usage};
 pub use self::zones::{ZoneShares, Zones};

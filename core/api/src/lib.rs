@@ -83,7 +83,6 @@ pub mod limits;
 pub mod memory;
 pub mod page;
 pub mod plan;
-#[doc(hidden)]
 pub mod regexp;
 pub mod repeated;
 mod sort;
@@ -92,7 +91,6 @@ pub mod traffic;
 pub mod v1;
 mod wan;
 pub mod wire;
-#[doc(hidden)]
 pub mod yaml;
 
 pub use self::v1::{
@@ -100,6 +98,5 @@ pub use self::v1::{
     history, internal, keyring, kv, login, openapi, operator, peerings, query, replication,
     session, snapshot, txn, ui,
 };
-#[doc(hidden)]
 pub use self::wire::parameter::pairs as query_pairs;
 pub use self::wire::{error, http};

@@ -40,7 +40,6 @@ impl Reachability {
 
 impl Pool {
     /// Whether this is a client that cannot reach many other clients, although they are alive.
-    #[doc(hidden)]
     pub fn is_blocked(&self) -> bool {
         let live_servers =
             self.members.servers().filter(|it| self.members.get(*it).state.is_live());
@@ -49,7 +48,6 @@ impl Pool {
     }
 
     /// The live clients that have recently told this member that they are blocked.
-    #[doc(hidden)]
     pub fn blocked_clients(&self) -> impl Iterator<Item = &Member> {
         let recent = self.reachability.reported.iter().filter(|it| self.now < *it.1);
         let records = recent.map(|it| self.members.get(*it.0));

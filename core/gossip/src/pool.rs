@@ -306,7 +306,6 @@ impl Pool {
     }
 
     /// Whether the member of this name has itself answered any probe or join of this member.
-    #[doc(hidden)]
     pub fn has_answered(&self, name: &str) -> bool {
         self.members.find(name).is_some_and(|it| self.answered.contains(&it))
     }

@@ -115,7 +115,6 @@ impl Verifications {
 impl Pool {
     /// Whether gossip has the client of this name as alive, although this server's pings of it have failed. A change of
     /// that is reported as [`Change::Update`].
-    #[doc(hidden)]
     pub fn is_unreachable(&self, name: &str) -> bool {
         self.members.find(name).is_some_and(|it| {
             self.verifications.unreachable.contains(&it)

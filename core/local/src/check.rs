@@ -287,7 +287,6 @@ impl Thresholds {
 }
 
 /// Truncates `output` to `len_max` bytes, and adds a note about that.
-#[doc(hidden)]
 pub fn truncate(output: &str, len_max: usize) -> String {
     if output.len() <= len_max {
         return output.to_owned();

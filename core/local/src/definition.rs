@@ -18,7 +18,6 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use check::{CheckDefinition, CheckKind, CheckSpec, InvalidCheck, Tls, Unsupported};
-#[doc(hidden)]
 pub use decode::Field;
 pub use decode::{DecodeError, UnknownFields, parse};
 pub use mesh::MeshDefinition;

@@ -50,7 +50,6 @@ mod sync;
 mod table;
 mod ttl;
 
-#[doc(hidden)]
 pub use check::truncate;
 pub use config::{Config, ScriptChecks};
 pub use definition::{CheckDefinition, CheckSpec, ServiceDefinition};

@@ -74,7 +74,6 @@ impl Node {
 
     /// Asks for a snapshot of the current state in place of the one that the caller is saving, if there is one. The caller
     /// may then abandon the earlier one, and memory need not keep the entries between the two.
-    #[doc(hidden)]
     pub fn restart_snapshot(&mut self) {
         if let Some(earlier) = self.compaction.taking.take_if(|it| it.index < self.commit) {
             self.take_snapshot();

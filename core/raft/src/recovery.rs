@@ -74,7 +74,6 @@ impl Node {
     }
 
     /// Undoes [`Node::recover`]. The node must have had no message and no timeout since.
-    #[doc(hidden)]
     pub fn cancel_recovery(&mut self, now: Instant) {
         assert!(
             matches!(self.role, RoleState::Follower { leader: None }),
@@ -87,7 +86,6 @@ impl Node {
     }
 
     /// The last configuration in the log, also during a recovery.
-    #[doc(hidden)]
     pub fn logged_configuration(&self) -> &Configuration {
         self.log.configuration_at(self.log.configuration_index())
     }

@@ -44,7 +44,6 @@ pub(crate) use self::copies::Copies;
 pub use self::copies::copied_len;
 pub use self::definition::Definition;
 pub use self::derived::Critical;
-#[doc(hidden)]
 pub use self::fail_open::Condition;
 pub use self::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, aggregate};
 pub use self::instance::OwnedInstance;

@@ -301,7 +301,6 @@ impl Excerpt {
     }
 
     /// The same excerpt with the row of a node.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_node(mut self, node: Node) -> Self {
         self.state.catalog.copy_node(node);
@@ -324,7 +323,6 @@ impl Excerpt {
     }
 
     /// An update that makes another excerpt equal to this one. It is no longer than the rows are in memory.
-    #[doc(hidden)]
     pub fn to_update(&self) -> Update {
         let (state, subject) = (&self.state, &self.subject);
         let Subject::Service(name) = subject else {

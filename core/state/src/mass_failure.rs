@@ -310,7 +310,6 @@ impl Snapshot {
 
 impl<'a> Reader<'a> {
     /// Whether an instance with this status is part of a mass failure whose instances clients still get.
-    #[doc(hidden)]
     pub fn mass_failure_keeps(self, it: Instance<'_>, status: Status) -> bool {
         let position = || (fold(&it.node.name), it.service.id.as_str().into());
         status == Status::Critical

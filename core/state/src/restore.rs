@@ -290,7 +290,6 @@ impl Snapshot {
     }
 
     /// Removes the upload in progress from a state for readers. They cannot see it, and would keep it in memory after its end.
-    #[doc(hidden)]
     pub fn remove_upload(&mut self) {
         self.restore.upload = None;
     }

@@ -218,7 +218,6 @@ impl Counts {
     }
 
     /// The health of a service with these instances. It is critical only if clients can use none of them.
-    #[doc(hidden)]
     pub fn of_service(self) -> Health {
         let is_usable = self.of(Health::Passing) + self.of(Health::Warning) != 0;
         if is_usable { self.worst().min(Health::Warning) } else { self.worst() }

@@ -58,7 +58,6 @@ pub enum Output {
 
 /// Who the client of a stream is and which services it follows, for the [traffic](tribune_api::traffic) of the agent.
 #[derive(Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub struct Subscriber {
     /// Its token, while access control is on.
     pub token: Option<Secret>,

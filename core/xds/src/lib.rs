@@ -32,7 +32,6 @@ mod audience;
 mod balance;
 pub mod bootstrap;
 mod call_policy;
-#[doc(hidden)]
 pub mod client;
 mod discovery;
 mod entries;

@@ -72,7 +72,6 @@ impl Schedule {
     }
 
     /// Describes the newest backup, as one of the server with this name.
-    #[doc(hidden)]
     pub fn newest_record(&self, now: WallTime, server: &str) -> Option<BackupRecord> {
         let (time, file) = self.files(now, EXTENSION).pop()?;
         let (size, path) = (file.metadata().ok()?.len(), std::path::absolute(file).ok()?);

@@ -29,7 +29,6 @@ pub trait Storage: Clone + Send + Sync + 'static {
 
     /// Replaces a file with the bytes that `write` produces, on a thread that may take long. Returns its result.
     /// After an error, the old content stays, unless it `must_go`.
-    #[doc(hidden)]
     fn save_with(
         &self,
         name: &str,

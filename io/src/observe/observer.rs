@@ -54,7 +54,6 @@ impl Observer {
     }
 
     /// This server has completed a backup, or has found one in its directory.
-    #[doc(hidden)]
     pub fn on_backup_known(&self, now: WallTime, record: BackupRecord) {
         let observed = &mut *self.lock();
         observed.journal.on_backup_known(now, record);
@@ -62,7 +61,6 @@ impl Observer {
     }
 
     /// This server takes backups at this interval while it leads.
-    #[doc(hidden)]
     pub fn set_backup_interval(&self, interval: Duration) {
         self.lock().journal.set_backup_interval(interval);
     }

@@ -86,7 +86,6 @@ pub fn process_identity(pid: u64) -> String {
 }
 
 /// The share of the machine's memory that is not available, in percent. A container sees that of its host.
-#[doc(hidden)]
 pub fn memory_use() -> io::Result<f64> {
     memory_use_in(&read("meminfo"), &read("spl/kstat/zfs/arcstats"))
 }
@@ -118,7 +117,6 @@ fn reclaimable_arc(stats: &str) -> Option<u64> {
 }
 
 /// The used share of the space or of the inodes of a file system, whichever is greater, in percent.
-#[doc(hidden)]
 pub fn disk_use(path: &Path) -> io::Result<f64> {
     let disk = rustix::fs::statvfs(path)?;
     if disk.f_blocks == 0 {

@@ -22,7 +22,6 @@ mod reload;
 mod remote_exec;
 mod restore;
 mod security;
-#[doc(hidden)]
 pub mod settings;
 mod shown;
 mod socket;

@@ -19,7 +19,9 @@ use crate::client::{ApiClient, RequestError};
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Announcement {
+    /// The folder with the keys of all jobs.
     pub prefix: String,
+    /// The session of the job, which is also the name of the job's folder.
     pub session: String,
 }
 
@@ -38,6 +40,7 @@ pub struct Job {
 }
 
 impl Announcement {
+    /// The key with this name in the job's folder.
     pub fn key(&self, name: &str) -> String {
         let key = format!("{}/{}/{name}", self.prefix.trim_end_matches('/'), self.session);
         key.trim_start_matches('/').to_owned()

@@ -39,7 +39,6 @@ pub struct Settings {
 
 /// Further settings of a sync.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// How Services become instances.
     pub mapping: Mapping,

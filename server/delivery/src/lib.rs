@@ -27,7 +27,6 @@ mod data;
 mod deliver;
 pub mod deployment;
 mod feed;
-#[doc(hidden)]
 pub mod fuzz;
 mod install;
 mod instances;

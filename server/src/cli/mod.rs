@@ -20,7 +20,6 @@ mod exec;
 mod flags;
 mod force_leave;
 mod format;
-#[doc(hidden)]
 pub mod fuzz;
 mod help;
 mod info;

@@ -113,9 +113,7 @@ impl Kubernetes {
         };
         let node = sync::node_name(&self.cluster.cluster)?;
         let settings = Settings { node, kubeconfig: self.kubeconfig.clone(), selection };
-        let mut options = Options::default();
-        options.listen = self.listen;
-        options.mapping = Mapping {
+        let mapping = Mapping {
             adds_namespace: self.add_k8s_namespace_suffix,
             tag: self.k8s_tag.clone(),
             node_port_address: match &*self.node_port_sync_type {
@@ -125,6 +123,7 @@ impl Kubernetes {
             },
             bypasses_load_balancers: self.sync_load_balancer_endpoints,
         };
+        let options = Options { mapping, listen: self.listen };
         let terminal = RefCell::new(terminal);
         let note = |text: &str| {
             terminal.borrow_mut().note_with_hint(&format!("{} {}", log::now(), one_line(text)));

@@ -19,7 +19,6 @@
 //! | `transcript` | the requests for that |
 
 mod damage;
-#[doc(hidden)]
 pub mod features;
 pub(crate) mod forgery;
 mod machine;
@@ -106,7 +105,6 @@ pub fn run(seed: u64, keep: bool) -> Outcome {
 
 /// Starts five empty servers that each expect three, almost at once. They must become
 /// one cluster.
-#[doc(hidden)]
 pub fn bootstrap(seed: u64, keep: bool) -> Outcome {
     judge(Datacenter::new(seed, keep), |datacenter| {
         let more = [(); 2].map(|()| datacenter.new_server(None));

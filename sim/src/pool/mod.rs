@@ -9,12 +9,10 @@
 //! draws faults from a seed, and [`measure`] measures detection time, false detections and traffic.
 //! `fleet` and `storm` do the same for pools with servers.
 
-#[doc(hidden)]
 pub mod fleet;
 pub mod measure;
 pub mod network;
 pub mod oracle;
-#[doc(hidden)]
 pub mod storm;
 pub mod swarm;
 

@@ -16,7 +16,6 @@ pub mod disk;
 pub mod dns_client;
 pub mod fault;
 pub mod host;
-#[doc(hidden)]
 pub mod impatient;
 pub(crate) mod links;
 pub mod net;

@@ -97,7 +97,6 @@ pub fn parse<'a>(name: &'a str, config: &'a Config) -> Result<Parsed<'a>, NameEr
 }
 
 /// Like [`parse`], and also returns the port that stands right of the service.
-#[doc(hidden)]
 pub fn parse_with_port<'a>(
     name: &'a str,
     config: &'a Config,

@@ -5,7 +5,6 @@ use crate::wire::parameter;
 
 /// How an agent treats the requests for an endpoint. Most endpoints have the [default](Self::DEFAULT).
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Properties {
     /// Sets the endpoint apart, if other code has to know it.
     pub kind: Kind,
@@ -31,7 +30,6 @@ pub struct Properties {
 
 /// The endpoints that code outside their own module tells apart.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub enum Kind {
     /// Any other endpoint.
     General,
@@ -67,7 +65,6 @@ pub enum Kind {
 
 /// How the work of a request grows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub enum Cost {
     /// A request is about one key, unless it asks for a list. It is short enough to run on Raft's thread.
     Key,
@@ -79,7 +76,6 @@ pub enum Cost {
 
 /// Which limits a request yields to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub enum Priority {
     /// All of them.
     Normal,
@@ -91,7 +87,6 @@ pub enum Priority {
 
 /// The format of a request's body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub enum BodyFormat {
     /// JSON, with limits on its values and its depth.
     Json,
@@ -109,7 +104,6 @@ pub enum BodyFormat {
 
 /// What an answer lists.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[non_exhaustive]
 pub enum Listing {
     /// Rows that say nothing about the health or the address of an instance.
     Other,

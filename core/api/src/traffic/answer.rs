@@ -20,7 +20,6 @@ use crate::sort;
 /// The heaviest callers and targets of the last five seconds, with the most requests first.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct Top {
     pub coverage: Coverage,
@@ -33,7 +32,6 @@ pub struct Top {
 /// The callers that read a service or keys, the most recent first.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct Consumers {
     pub coverage: Coverage,
@@ -43,7 +41,6 @@ pub struct Consumers {
 /// The instances whose changes the servers refuse.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct Refusals {
     /// The number of agents that may have further ones, and have not answered.
@@ -56,7 +53,6 @@ pub struct Refusals {
 /// How complete an answer is.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct Coverage {
     /// The number of agents.
     pub agents: usize,
@@ -77,7 +73,6 @@ pub struct Coverage {
 /// An agent that has not answered.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct MissingAgent {
     /// Its name. Here and in all other rows, it is empty if the caller may not read the node.
     pub node: String,
@@ -88,7 +83,6 @@ pub struct MissingAgent {
 /// The work that a caller or a target causes.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // The names say it.
 pub struct Load {
     pub requests_per_second: f64,
@@ -101,7 +95,6 @@ pub struct Load {
 /// Who makes requests, apart from the address.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct CallerIdentity {
     /// Whether the requests have a token.
     pub has_token: bool,
@@ -121,7 +114,6 @@ pub struct CallerIdentity {
 /// A caller at one agent.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct CallerRow {
     /// The node of its agent.
@@ -137,7 +129,6 @@ pub struct CallerRow {
 /// What callers ask for.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct TargetName {
     pub kind: TargetKind,
@@ -147,7 +138,6 @@ pub struct TargetName {
 
 /// A target with its load.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct TargetRow {
     #[serde(flatten)]
@@ -159,7 +149,6 @@ pub struct TargetRow {
 /// The callers with one token, or else with one address, on all nodes. The lists have only the first five.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 #[allow(missing_docs)] // See the types.
 pub struct ConsumerRow {
     #[serde(flatten)]

@@ -20,7 +20,6 @@ use crate::wire::http::Response;
 
 /// What an agent is asked.
 #[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
-#[non_exhaustive]
 pub enum Question {
     /// Its heaviest callers and targets.
     #[n(1)]
@@ -64,7 +63,6 @@ pub struct Report {
     Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Decode, Deserialize, Encode, Serialize,
 )]
 #[cbor(index_only)]
-#[non_exhaustive]
 #[allow(missing_docs)] // The names say it.
 pub enum Protocol {
     #[n(1)]
@@ -126,7 +124,6 @@ pub(super) struct ConsumerCounts {
 #[derive(Clone, Debug, Decode, Deserialize, Encode, Serialize)]
 #[cbor(map)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct Refusal {
     /// The node of its agent.
     #[cbor(skip)]

@@ -34,7 +34,6 @@ pub struct Target<'a> {
 )]
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum TargetKind {
     /// The instances of a service, in lower case. The empty name stands for all services.
     #[n(1)]

@@ -21,7 +21,6 @@ pub use self::change::{Change, Prepared, Server};
 pub use self::draft::Draft;
 pub(crate) use self::internal::RULES;
 pub use self::query::{Explanation, Query, Target};
-#[doc(hidden)]
 pub use self::redact::Redactor;
 pub use self::render::Written;
 pub use self::secret::{HIDDEN, split_token};

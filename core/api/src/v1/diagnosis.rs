@@ -33,14 +33,12 @@ use tribune_base::time::{Duration, WallTime};
 use crate::wire::http::Response;
 use crate::wire::json::{Json, object};
 
-#[doc(hidden)]
 pub use backup::BackupRecord;
 pub use bridge::{BRIDGE_SESSION, COPY_MARK, COPY_NOTE, SYNC_MARK, Writer, written_nodes};
 pub use cluster::{Contact, SPLIT_ADVICE, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 pub use own::engine_unreachable;
-#[doc(hidden)]
 pub use own::gossip_blocked;
 pub use services::{DownServices, OutageTracker, has_lost_all_instances};
 
@@ -56,7 +54,6 @@ pub struct Diagnosis {
     /// Those with a [pass of the scrub](Report::scrub_age), and its age.
     pub scrub_ages: BTreeMap<String, Duration>,
     /// The newest backups, the newer one first. The process adds them when it publishes a diagnosis.
-    #[doc(hidden)]
     pub backups: Vec<BackupRecord>,
 }
 
@@ -120,11 +117,9 @@ pub struct Report {
     #[n(6)]
     pub findings: Vec<Finding>,
     /// The end of the log of a server. Releases up to 0.3.0 do not report it.
-    #[doc(hidden)]
     #[n(7)]
     pub last: Option<LogId>,
     /// The newest backups that it has heard of. Releases up to 0.3.0 do not report them.
-    #[doc(hidden)]
     #[n(8)]
     pub backups: Option<Vec<BackupRecord>>,
     /// The time since a server has last read all its files. Releases up to 0.4.0 never do.

@@ -12,7 +12,6 @@
 mod check;
 pub(crate) mod edit;
 pub(crate) mod failure;
-#[doc(hidden)]
 pub mod file;
 pub(crate) mod flag;
 mod operator;

@@ -71,15 +71,12 @@ pub(crate) const DEFAULT: Properties =
 const TRANSFER: Properties = Properties { kind: Kind::LeaderTransfer, ..DEFAULT };
 
 /// The member tag of a server that must not get a vote. It is also a key in its [`ServerHealth::meta`].
-#[doc(hidden)]
 pub const READ_REPLICA_TAG: &str = "read_replica";
 
 /// The member tag of a server whose new vote does not yet let the cluster survive the loss of another one.
-#[doc(hidden)]
 pub const UNSETTLED_VOTE_TAG: &str = "unsettled_vote";
 
 /// Why a halted server refuses a request.
-#[doc(hidden)]
 pub const HALTED: &str = "this server has halted, and takes no part in its cluster; `tribune operator diagnose` has the cause and the remedy";
 
 /// A request about the servers, or one that only the leader can answer.

@@ -47,7 +47,6 @@ pub enum Query {
     /// The session with this id, if it exists.
     One(SessionId),
     /// The locked keys with this prefix.
-    #[doc(hidden)]
     Locks(Bytes),
 }
 

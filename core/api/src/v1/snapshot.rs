@@ -49,7 +49,6 @@ pub enum Download {
 
 /// What a download is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[doc(hidden)]
 pub enum Purpose {
     /// The client keeps it, and takes the next one after this interval.
     Backup(Option<Duration>),

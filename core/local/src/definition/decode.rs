@@ -70,9 +70,10 @@ pub fn parse(text: &[u8]) -> Result<Value, DecodeError> {
 
 /// A value and its path in a definition or in the body of another request. `null` stands for the default.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Field<'a> {
+    /// The value.
     pub value: &'a Value,
+    /// Its path, for errors. Empty for a whole document.
     pub at: &'a str,
 }
 
@@ -97,6 +98,7 @@ impl<'a> Field<'a> {
         Ok(items)
     }
 
+    /// The value as a text.
     pub fn string(self) -> Result<String, DecodeError> {
         if self.value.is_null() {
             return Ok(String::new());
@@ -104,6 +106,7 @@ impl<'a> Field<'a> {
         self.value.as_str().map(str::to_owned).ok_or_else(|| self.mismatch("string"))
     }
 
+    /// The value as a boolean.
     pub fn bool(self) -> Result<bool, DecodeError> {
         if self.value.is_null() {
             return Ok(false);
@@ -111,6 +114,7 @@ impl<'a> Field<'a> {
         self.value.as_bool().ok_or_else(|| self.mismatch("bool"))
     }
 
+    /// The value as an integer.
     pub fn int(self) -> Result<i64, DecodeError> {
         self.number("int", Number::as_i64)
     }
@@ -131,11 +135,13 @@ impl<'a> Field<'a> {
         convert(number).ok_or_else(|| self.error(format!("number {number}"), expected))
     }
 
+    /// The value as a list of texts.
     pub fn strings(self) -> Result<Vec<String>, DecodeError> {
         let items = self.list("[]string")?;
         items.iter().map(|value| Field { value, ..self }.string()).collect()
     }
 
+    /// The value as a map from names to texts.
     pub fn string_map(self) -> Result<BTreeMap<String, String>, DecodeError> {
         let Some(fields) = self.object("map[string]string")? else { return Ok(BTreeMap::new()) };
         let pair =
@@ -143,6 +149,7 @@ impl<'a> Field<'a> {
         fields.iter().map(pair).collect()
     }
 
+    /// The value as a map from names to lists of texts.
     pub fn string_list_map(self) -> Result<BTreeMap<String, Vec<String>>, DecodeError> {
         let Some(fields) = self.object("map[string][]string")? else { return Ok(BTreeMap::new()) };
         let pair =
@@ -171,6 +178,7 @@ impl<'a> Field<'a> {
         }
     }
 
+    /// The error for this value in the place of one of the Go type `expected`.
     pub fn mismatch(self, expected: &'static str) -> DecodeError {
         let found = match self.value {
             Value::Null => "null",
@@ -183,6 +191,7 @@ impl<'a> Field<'a> {
         self.error(found.to_owned(), expected)
     }
 
+    /// Like [`mismatch`](Self::mismatch), with another description of the value.
     pub fn error(self, found: String, expected: &'static str) -> DecodeError {
         let at =
             if self.at.is_empty() { "value".into() } else { format!("struct field {}", self.at) };

@@ -6,14 +6,17 @@ use super::{Group, Instance, SERF_HEALTH, Status, Table, named};
 use crate::reader::Reader;
 
 /// The condition of an instance, from the best to the worst.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Condition {
+    /// All its checks pass.
     Passing,
+    /// Its worst check has a warning.
     Warning,
+    /// One of its checks is critical.
     Critical,
     /// The agent on its node has failed, so the machine is probably down.
     AgentFailed,
+    /// It or its node is in maintenance.
     Maintenance,
 }
 
@@ -58,13 +61,11 @@ impl<'a> Reader<'a> {
     }
 
     /// The condition of an instance with this status.
-    #[doc(hidden)]
     pub fn condition(self, instance: Instance<'_>, status: Status) -> Condition {
         self.state.catalog.condition(instance, status)
     }
 
     /// The best condition among the instances of a service. `None`: it does not fail open now.
-    #[doc(hidden)]
     pub fn fail_open_condition(self, service: &str) -> Option<Condition> {
         if !self.lookup_policy(service).fails_open {
             return None;

@@ -147,7 +147,6 @@ impl<'a> Reader<'a> {
 
     /// The instances of all services with their health, by node and id. That is the order in which they are stored, so it
     /// is much faster than to read one service after the other. Their topic is [`Topic::All`].
-    #[doc(hidden)]
     pub fn all_health(self) -> impl Iterator<Item = HealthInstance<'a>> {
         self.state.catalog.nodes.values().flat_map(move |entry| {
             let of_node: Vec<_> = entry.checks.of_service("").collect();

@@ -14,20 +14,17 @@ use crate::{mesh, session, txn};
 
 impl Limits {
     /// The most bytes in a text that is no name.
-    #[doc(hidden)]
     pub const fn text_max(&self) -> usize {
         self.name.max.saturating_mul(NAMES_PER_TEXT)
     }
 
     /// Checks the length of a text that is no name.
-    #[doc(hidden)]
     pub fn check_text(&self, len: usize) -> Result<(), Exceeded> {
         let limit = Limit { max: self.text_max(), ..self.name };
         limit.check("A text, which may be 256 times as long as a name", len)
     }
 
     /// Checks the kind, the locality, the socket and the named ports of a service.
-    #[doc(hidden)]
     pub fn check_place(&self, kind: &str, mesh: Option<&Mesh>) -> Result<(), Exceeded> {
         self.check_names([kind])?;
         let Some(mesh) = mesh else { return Ok(()) };

@@ -9,7 +9,6 @@ use crate::reader::Reader;
 
 /// How the lookups of a service differ from the default.
 #[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
-#[non_exhaustive]
 pub struct LookupPolicy {
     /// While no instance passes, clients get those in the best condition.
     #[n(0)]

@@ -19,7 +19,6 @@ pub struct Catalog {
     /// What a client agent saves of its cache.
     pub saved_cache: CacheScope,
     /// The age up to which the saved cache answers.
-    #[doc(hidden)]
     pub saved_cache_age_max: Duration,
     /// Where the agent and its clients are.
     pub locality: Option<Locality>,

@@ -12,11 +12,12 @@ use super::schema::Setting;
 
 /// A key that a source has set.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct KeyUse {
+    /// The name of the key, after those of the blocks around it.
     pub path: &'static str,
     /// The value, without secrets.
     pub value: Value,
+    /// The source that has set it.
     pub origin: String,
     /// The earlier sources whose value this one replaces.
     pub replaced: Vec<String>,

@@ -16,16 +16,20 @@ pub(crate) struct Key {
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[doc(hidden)]
 pub enum Kind {
+    /// A boolean.
     Bool,
+    /// A signed integer.
     Int,
     /// An unsigned integer of 32 bits.
     Uint,
+    /// A number that may have a fraction.
     Float,
+    /// A text.
     Text,
     /// A duration as text, like `10s`.
     Duration,
+    /// A list of texts.
     Texts,
     /// A map from names to texts.
     TextMap,

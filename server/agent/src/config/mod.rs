@@ -40,12 +40,9 @@ mod tls;
 pub use address::template::expand_here as expand_address;
 pub use catalog::Catalog;
 pub use containers::Containers;
-#[doc(hidden)]
 pub use definition::services_in;
-#[doc(hidden)]
 pub use effect::KeyUse;
 pub use host::{Host, InterfaceAddress};
-#[doc(hidden)]
 pub use key::{Kind, has_effect, kind_of};
 pub(crate) use runtime::BackupCommand;
 pub use runtime::{

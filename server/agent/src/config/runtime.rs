@@ -28,7 +28,6 @@ use super::{KeyUse, MetricsSink, WatchedFiles};
 
 /// A valid configuration. [`Sources::build`](super::Sources::build) is the only way to create one.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Config {
     /// Development mode: no data on disk, short timeouts and a verbose log.
     pub dev: bool,

@@ -13,7 +13,9 @@ use crate::program::Program;
 /// A watch from the agent's configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Configured {
+    /// What it watches.
     pub plan: Plan,
+    /// What gets each change.
     pub handler: Handler,
 }
 

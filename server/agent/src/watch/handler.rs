@@ -36,6 +36,7 @@ pub struct Http {
     pub method: String,
     /// Additional headers, each with its values.
     pub headers: BTreeMap<String, Vec<String>>,
+    /// How long a request may take.
     pub timeout: Duration,
     /// Whether any certificate is accepted.
     pub tls_skip_verify: bool,

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 /// The part of the catalog, the keys or the events that a watch requests repeatedly.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Plan {
+    /// The type of the watch.
     pub kind: Kind,
     /// The datacenter to query. Empty means the agent's own.
     datacenter: String,

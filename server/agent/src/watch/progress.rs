@@ -11,6 +11,7 @@ pub(crate) struct Progress(Option<Value>);
 pub struct Change {
     /// The index of the response with the change.
     pub index: u64,
+    /// The new value.
     pub value: Value,
 }
 

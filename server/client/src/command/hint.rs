@@ -59,13 +59,11 @@ impl Hints {
     }
 
     /// Replaces the hint for a failure whose cause the command has found out.
-    #[doc(hidden)]
     pub fn explain(&self, reason: &str, hint: &str) {
         self.record(reason, Some(hint.to_owned()));
     }
 
     /// Forgets the requests so far, which were only a command's own lookups.
-    #[doc(hidden)]
     pub fn clear(&self) {
         let mut inner = self.lock();
         (inner.failure, inner.hidden) = (None, None);

@@ -3,7 +3,6 @@
 pub mod client;
 pub mod colour;
 pub mod hint;
-#[doc(hidden)]
 pub mod keyboard;
 pub mod table;
 pub mod target;

@@ -60,7 +60,6 @@ impl<'a> Terminal<'a> {
     }
 
     /// Like [`table`](Self::table). The coloured cells of the rows with these numbers are red.
-    #[doc(hidden)]
     pub fn table_with_red(
         &mut self,
         titles: &[&str],

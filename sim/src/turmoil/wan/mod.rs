@@ -111,7 +111,6 @@ impl Run {
 
     /// Returns the run from the beginning of its timeline on, with times that count from there. The last earlier
     /// changes of leaders are at time zero.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_timeline(mut self) -> Self {
         let events = std::mem::take(&mut self.journal).events(0);

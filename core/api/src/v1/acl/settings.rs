@@ -30,7 +30,6 @@ pub struct Settings {
     /// With [`DownPolicy::Deny`]: how old the copy of the primary datacenter's tokens may be.
     pub token_ttl: Duration,
     /// The latest expiry of a new token that has one.
-    #[doc(hidden)]
     pub token_lifetime_max: Duration,
     /// Whether a list of keys needs the access `list` to its prefix.
     pub key_list_policy: bool,

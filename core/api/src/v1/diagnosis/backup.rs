@@ -50,7 +50,6 @@ impl BackupRecord {
 
 impl Journal {
     /// Keeps the newer of this backup and the known one of its kind. One from the future would hide all others.
-    #[doc(hidden)]
     pub fn on_backup_known(&mut self, now: WallTime, record: BackupRecord) {
         self.backups.push(record);
         self.backups.retain(|it| it.time <= now + SKEW_MAX);
@@ -59,13 +58,11 @@ impl Journal {
     }
 
     /// This server takes backups at this interval while it leads.
-    #[doc(hidden)]
     pub const fn set_backup_interval(&mut self, interval: Duration) {
         self.backup_interval = Some(interval);
     }
 
     /// The newest file and the newest download, the newer one first. One schedule must not hide the end of the other.
-    #[doc(hidden)]
     pub fn newest_backups(&self) -> Vec<BackupRecord> {
         let mut all = self.backups.clone();
         sort::by_key(&mut all, |it| Reverse(it.time));

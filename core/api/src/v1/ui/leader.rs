@@ -58,7 +58,6 @@ pub struct LeaderView {
     pub remaining: BTreeMap<SessionId, Duration>,
     /// `None`: the server does not lead.
     pub clock: Option<LeaderTime>,
-    #[doc(hidden)]
     pub time: WallTime,
     pub snapshot: Snapshot,
     pub coordinates: Arc<Coordinates>,

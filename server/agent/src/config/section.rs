@@ -97,7 +97,6 @@ impl Checker<'_> {
         }
     }
 
-    /// An invalid size is no error, because earlier releases accepted any content of this block.
     pub(crate) fn segment_len(&mut self) -> u64 {
         let default = wal::Options::default().segment_len;
         let block = self.settings.raw("raft_logstore").map(|it| one_block(it["wal"].clone()));
@@ -107,9 +106,10 @@ impl Checker<'_> {
         if let Some(mib @ 1..=1024) = size.as_u64() {
             return mib << 20;
         }
-        self.warn(format!(
-            "raft_logstore.wal.segment_size_mb is ignored: {size} is no number from 1 to 1024"
-        ));
+        let message = format!(
+            "raft_logstore.wal.segment_size_mb cannot be {size}. Must be between 1 and 1024"
+        );
+        self.report("raft_logstore", message);
         default
     }
 

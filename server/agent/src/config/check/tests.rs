@@ -197,18 +197,22 @@ fn every_problem_is_reported_at_once_with_its_origin() {
 }
 
 #[test]
-fn an_invalid_size_of_segments_gives_a_warning_and_the_default() {
-    for (block, mib, warns) in [
-        ("{ wal { segment_size_mb = 4 } }", 4, false),
-        ("= { wal = { segment_size_mb = 1024 } }", 1024, false),
-        (r#"{ backend = "wal" }"#, 8, false),
-        ("= 7", 8, false),
-        ("{ wal { segment_size_mb = 0 } }", 8, true),
-        (r#"{ wal { segment_size_mb = "big" } }"#, 8, true),
+fn the_size_of_segments_is_a_number_from_1_to_1024() {
+    let build = |block| build(&["data_dir = \"/a\"", &format!("raft_logstore {block}")]);
+    for (block, mib) in [
+        ("{ wal { segment_size_mb = 1 } }", 1),
+        ("= { wal = { segment_size_mb = 1024 } }", 1024),
+        (r#"{ backend = "wal" }"#, 8),
+        ("= 7", 8),
     ] {
-        let config = build(&["data_dir = \"/a\"", &format!("raft_logstore {block}")]).unwrap();
-        let has_warned = config.warnings.iter().any(|it| it.contains("segment_size_mb"));
-        assert_eq!((config.segment_len >> 20, has_warned), (mib, warns), "{block}");
+        assert_eq!(build(block.to_owned()).unwrap().segment_len >> 20, mib, "{block}");
+    }
+    for size in ["0", "1025", "\"big\""] {
+        let error = build(format!("{{ wal {{ segment_size_mb = {size} }} }}")).unwrap_err();
+        assert!(
+            error.to_string().contains(&format!("segment_size_mb cannot be {size}")),
+            "{error}"
+        );
     }
 }
 

@@ -18,6 +18,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &[
             "base64",
             "bytes",
+            "chrono",
+            "data-encoding",
             "equivalent",
             "imbl",
             "minicbor",
@@ -26,6 +28,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "serde_json",
             "sha2",
             "thiserror",
+            "uuid",
         ],
     ),
     ("core/acl", &["base"], &["aes-gcm", "minicbor", "thiserror", "zeroize"]),
@@ -43,6 +46,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "bytes",
             "chrono",
             "granit-parser",
+            "ipnet",
             "minicbor",
             "percent-encoding",
             "regex",
@@ -71,6 +75,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "aws-lc-rs",
             "bytes",
             "crc32fast",
+            "data-encoding",
             "flate2",
             "h2",
             "hickory-proto",
@@ -150,6 +155,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &[
             "aws-lc-rs",
             "chrono",
+            "data-encoding",
             "hyper",
             "hyper-util",
             "percent-encoding",
@@ -227,6 +233,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &[
             "bytes",
             "clap",
+            "data-encoding",
             "flate2",
             "hdrhistogram",
             "hickory-proto",

@@ -5,6 +5,8 @@ mod browser;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use crate::endpoint::{self, Kind};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
@@ -31,12 +33,7 @@ pub struct HttpAdmission {
 
 /// A range of IP addresses, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Network {
-    /// The network address.
-    address: IpAddr,
-    /// The length of the prefix. Invariant: at most 32 or 128.
-    bits: u8,
-}
+pub struct Network(IpNet);
 
 impl HttpAdmission {
     /// Checks that a form of the web interface was sent by one of its own pages, and not by a page of another
@@ -112,30 +109,18 @@ impl Network {
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let (address, bits) = (address.parse::<IpAddr>().ok()?, bits.parse::<u8>().ok()?);
-        match (address, address.to_canonical()) {
+        let network = match address.to_canonical() {
             // An IPv4 network in IPv6 notation (RFC 4291, section 2.5.5.2).
-            (IpAddr::V6(_), IpAddr::V4(it)) if (96..=128).contains(&bits) => {
-                Some(Self { address: it.into(), bits: bits - 96 })
-            }
-            (IpAddr::V4(_), _) => (bits <= 32).then_some(Self { address, bits }),
-            (IpAddr::V6(_), _) => (bits <= 128).then_some(Self { address, bits }),
-        }
+            short if short != address && 96 <= bits => IpNet::new(short, bits - 96),
+            IpAddr::V4(_) | IpAddr::V6(_) => IpNet::new(address, bits),
+        };
+        network.ok().map(Self)
     }
 
     /// Whether `address` is in this range. An IPv4 address in IPv6 notation counts as an IPv4
     /// address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(network), IpAddr::V4(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                differ.checked_shr(32 - u32::from(self.bits)).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(network), IpAddr::V6(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                differ.checked_shr(128 - u32::from(self.bits)).unwrap_or(0) == 0
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -165,6 +150,7 @@ mod tests {
         for (text, inside, outside) in [
             ("10.0.0.0/8", "10.200.3.4", "11.0.0.0"),
             ("10.0.0.0/8", "::ffff:10.1.2.3", "::10.1.2.3"),
+            ("10.1.2.3/8", "10.0.0.0", "9.255.255.255"),
             ("10.1.2.3/32", "10.1.2.3", "10.1.2.4"),
             ("0.0.0.0/0", "255.255.255.255", "2001:db8::1"),
             ("2001:db8::/32", "2001:db8:1::1", "2001:db9::1"),
@@ -176,7 +162,8 @@ mod tests {
             assert!(network.contains(inside.parse().unwrap()), "{inside} is in {text}");
             assert!(!network.contains(outside.parse().unwrap()), "{outside} is not in {text}");
         }
-        for text in ["10.0.0.0", "10.0.0.0/33", "::/129", "x/8", "10.0.0.0/"] {
+        for text in ["10.0.0.0", "10.0.0.0/33", "::/129", "::ffff:10.0.0.0/129", "x/8", "10.0.0.0/"]
+        {
             assert_eq!(Network::parse(text), None, "{text}");
         }
     }

@@ -137,41 +137,20 @@ impl FromStr for Uuid {
         if text.len() != 36 {
             return Err(UuidError::Length);
         }
-        let mut value = 0;
-        for (n, byte) in text.bytes().enumerate() {
-            if matches!(n, 8 | 13 | 18 | 23) {
-                if byte != b'-' {
-                    return Err(UuidError::Format);
-                }
-                continue;
-            }
-            let digit = char::from(byte).to_digit(16).ok_or(UuidError::Format)?;
-            value = value << 4 | u128::from(digit);
-        }
-        Ok(Self(value))
+        uuid::Uuid::try_parse(text).map(|it| Self(it.as_u128())).map_err(|_| UuidError::Format)
     }
 }
 
 impl Uuid {
     /// Makes a random UUID (version 4) from 128 random bits.
     pub const fn from_entropy(bits: u128) -> Self {
-        let version = bits & !(0xf << 76) | 4 << 76;
-        Self(version & !(0b11 << 62) | 0b10 << 62)
+        Self(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().as_u128())
     }
 }
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let v = self.0;
-        write!(
-            f,
-            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-            v >> 96,
-            v >> 80 & 0xffff,
-            v >> 64 & 0xffff,
-            v >> 48 & 0xffff,
-            v & 0xffff_ffff_ffff
-        )
+        write!(f, "{}", uuid::Uuid::from_u128(self.0))
     }
 }
 
@@ -305,7 +284,10 @@ fn a_server_id_is_written_as_the_id_of_its_node() {
 fn a_uuid_is_written_in_the_format_that_is_parsed() {
     let text = "40e4a748-2192-161a-0510-9bf59fe950b5";
     assert_eq!(text.parse::<Uuid>().unwrap().to_string(), text);
-    assert_eq!("xyz".parse::<Uuid>(), Err(UuidError::Length));
+    assert_eq!(text.to_uppercase().parse::<Uuid>(), text.parse());
+    for other in ["xyz".to_owned(), text.replace('-', ""), format!("{{{text}}}")] {
+        assert_eq!(other.parse::<Uuid>(), Err(UuidError::Length));
+    }
     assert_eq!("40e4a748x2192-161a-0510-9bf59fe950b5".parse::<Uuid>(), Err(UuidError::Format));
     assert_eq!("40e4a748-2192-161a-0510-9bf59fe950bx".parse::<Uuid>(), Err(UuidError::Format));
 }
@@ -314,6 +296,7 @@ fn a_uuid_is_written_in_the_format_that_is_parsed() {
 fn a_random_uuid_has_the_bits_of_version_4() {
     let text = Uuid::from_entropy(u128::MAX).to_string();
     assert_eq!(text, "ffffffff-ffff-4fff-bfff-ffffffffffff");
+    assert_eq!(Uuid::from_entropy(1).to_string(), "00000000-0000-4000-8000-000000000001");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use minicbor::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
@@ -42,10 +43,7 @@ impl<T: AsRef<str>> Secret<T> {
 impl Digest {
     /// Parses 64 hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
-        let digit = |it: &u8| char::from(*it).to_digit(16).map(|it| it as u8);
-        let byte = |it: &[u8]| Some(digit(it.first()?)? << 4 | digit(it.get(1)?)?);
-        let bytes: Vec<_> = text.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
-        bytes.try_into().ok().map(Self)
+        HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok().map(Self)
     }
 
     /// The SHA-256 hash of all parts, one after the other.
@@ -57,7 +55,7 @@ impl Digest {
 /// Writes 64 hexadecimal digits.
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|it| write!(f, "{it:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 

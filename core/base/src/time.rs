@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::{Add, Sub};
 
+use chrono::{Datelike as _, NaiveDate};
 use minicbor::{Decode, Encode};
 
 pub use std::time::Duration;
@@ -118,28 +119,19 @@ impl fmt::Display for WallTime {
     /// The format `{:#}` adds milliseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0 / 1_000;
-        let (year, month, day) = date(seconds / 86_400);
+        let days = seconds / 86_400;
+        let date =
+            NaiveDate::from_epoch_days((days % DAYS_IN_400_YEARS) as i32).ok_or(fmt::Error)?;
+        let year = date.year() as u64 + days / DAYS_IN_400_YEARS * 400;
+        let (month, day) = (date.month(), date.day());
         let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
         if f.alternate() { write!(f, ".{:03}Z", self.0 % 1_000) } else { f.write_str("Z") }
     }
 }
 
-/// The year, month and day that is `days` after the first of January 1970.
-///
-/// The calculation uses years that begin in March, so that a leap day is the last day of a year. The
-/// calendar repeats itself after 400 years, which are 146,097 days.
-fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468; // The days from the first of March of year 0 to 1970.
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    // The five months from March on have 153 days, and so have the next five.
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, carry) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (era * 400 + year + carry, month, day)
-}
+/// The calendar repeats itself after 400 years. A date of `chrono` cannot hold the largest times.
+const DAYS_IN_400_YEARS: u64 = 146_097;
 
 #[test]
 fn arithmetic_with_instants_saturates() {
@@ -159,6 +151,8 @@ fn wall_time_is_written_as_a_date_in_utc() {
         (1_767_323_045_678, "2026-01-02T03:04:05Z"),
         (1_798_761_599_000, "2026-12-31T23:59:59Z"),
         (4_107_542_400_000, "2100-03-01T00:00:00Z"),
+        (253_402_300_799_000, "9999-12-31T23:59:59Z"),
+        (u64::MAX, "584556019-04-03T14:25:51Z"),
     ];
     for (millis, want) in cases {
         assert_eq!(WallTime(millis).to_string(), want, "{millis}");

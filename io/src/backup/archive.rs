@@ -13,6 +13,7 @@ use std::io::{self, Read, Write};
 
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -221,7 +222,7 @@ fn read_up_to(input: impl Read, len: u32) -> io::Result<Vec<u8>> {
 }
 
 fn checksums(meta: &[u8], state: Digest) -> String {
-    let hex = |it: Digest| it.as_ref().iter().map(|it| format!("{it:02x}")).collect::<String>();
+    let hex = |it: Digest| HEXLOWER.encode(it.as_ref());
     format!("{}  {META}\n{}  {STATE}\n", hex(digest(&SHA256, meta)), hex(state))
 }
 

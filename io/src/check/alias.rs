@@ -1,6 +1,7 @@
 //! Alias checks of other nodes. They read the catalog like a client with the token of the check.
 
 use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tribune_api::http::{Method, Request, Response};
 use tribune_base::secret::Secret;
@@ -43,8 +44,7 @@ async fn read(
     node: &str,
     token: &Secret,
 ) -> Result<Value, String> {
-    let path =
-        node.bytes().fold(format!("/v1/{module}/node/"), |path, it| path + &format!("%{it:02x}"));
+    let path = format!("/v1/{module}/node/{}", utf8_percent_encode(node, NON_ALPHANUMERIC));
     let token = Some(token.borrowed()).filter(|it| !it.0.is_empty());
     let request = Request { token, ..Request::new(Method::Get, &path, "stale", Bytes::new()) };
     let response = answer(agent, &request, None).await.map_or_else(Response::from, Response::from);

@@ -61,7 +61,7 @@ pub(super) fn fields(value: &Value, fields: &[Field], meta: bool) -> String {
             text = text.replace('T', " ").replace('Z', " +0000 UTC");
         } else if label == "Hash" {
             let bytes = json::base64_decode(&text).unwrap_or_default();
-            text = bytes.iter().map(|it| format!("{it:02x}")).collect();
+            text = data_encoding::HEXLOWER.encode(&bytes);
         }
         let is_shown = match show {
             Show::Always => true,

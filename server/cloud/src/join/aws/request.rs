@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use chrono::{DateTime, Datelike as _, Timelike as _};
+use data_encoding::HEXLOWER;
 use hyper::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roxmltree::{Document, Node};
@@ -141,7 +142,8 @@ pub(super) fn sign(
 
     let names = headers.iter().map(|it| &*it.0).collect::<Vec<_>>().join(";");
     let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
+    let hash =
+        |text: &str| HEXLOWER.encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
     let request = format!("POST\n{}\n\n{lines}\n{names}\n{}", url.path(), hash(body));
     let scope = format!("{day}/{region}/ec2/aws4_request");
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&request));
@@ -149,7 +151,7 @@ pub(super) fn sign(
     let signature = scope.split('/').chain([&*text]).fold(first_key, |key, part| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
     });
-    let (id, signature) = (&credentials.id.0, hex(&signature));
+    let (id, signature) = (&credentials.id.0, HEXLOWER.encode(&signature));
     let value = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
     );
@@ -166,10 +168,6 @@ pub(super) fn below<'a, 'text>(node: Node<'a, 'text>, path: &str) -> Vec<Node<'a
 
 pub(super) fn text(node: Node<'_, '_>, path: &str) -> Option<String> {
     below(node, path).first()?.text().map(|it| it.trim().to_owned())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|it| format!("{it:02x}")).collect()
 }
 
 /// For EC2 and STS, and for the services on the instance itself.

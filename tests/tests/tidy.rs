@@ -20,6 +20,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "bytes",
             "chrono",
             "data-encoding",
+            "encoding_rs",
             "equivalent",
             "imbl",
             "minicbor",

@@ -9,7 +9,6 @@ mod properties;
 mod tests;
 mod tree;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use tribune_base::{hcl, text};
@@ -184,14 +183,7 @@ impl Format {
 
     /// The text of a file, with line feeds.
     fn text(self, content: &[u8]) -> Result<String, String> {
-        let text = match text::decode(content) {
-            Ok(text) => text,
-            // Java also reads these files as Latin-1. A byte order mark rules that out.
-            Err(_) if self == Self::Properties && !has_byte_order_mark(content) => {
-                Cow::Owned(content.iter().copied().map(char::from).collect())
-            }
-            Err(error) => return Err(error.to_string()),
-        };
+        let text = text::decode(content).map_err(|it| it.to_string())?;
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         self.check_merged(&text).map(|()| text)
     }
@@ -207,10 +199,6 @@ impl Format {
         let Some(n) = found else { return Ok(()) };
         Err(format!("line {}: git has left a conflict marker: finish the merge", n + 1))
     }
-}
-
-fn has_byte_order_mark(content: &[u8]) -> bool {
-    matches!(content, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
 }
 
 fn check_toml(text: &str) -> Result<(), String> {

@@ -1,48 +1,54 @@
-//! Text as people write it: booleans, and files in UTF-8, with or without a byte order mark, or in UTF-16.
+//! Text as people write it: booleans, and files in UTF-8 or with a byte order mark.
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Why the content of a file is not text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("line {line} is not valid {encoding}: save the file as UTF-8")]
-pub struct NotText {
-    line: usize,
-    encoding: &'static str,
+pub enum NotText {
+    /// The file has no byte order mark, and this line is not UTF-8.
+    #[error(
+        "line {0} is not valid UTF-8: convert the file with `iconv -f <its encoding> -t UTF-8`"
+    )]
+    OtherEncoding(usize),
+    /// The file has no byte order mark, and this line has a zero byte.
+    #[error(
+        "line {0} is UTF-16 or binary: convert the file with `iconv -f <its encoding> -t UTF-8`"
+    )]
+    ZeroByte(usize),
+    /// This line does not have the encoding that the byte order mark names.
+    #[error("line {0} is not valid {1}: save the file as UTF-8")]
+    Damaged(usize, &'static str),
 }
 
-/// Returns the text of a file, without a byte order mark.
+/// Returns the text of a file. It is UTF-8, unless a byte order mark says that it is UTF-16. The mark is removed.
 ///
 /// # Errors
 ///
-/// The file is damaged, or has another encoding, such as Latin-1. A guess could change a name or a secret.
+/// The file is damaged, or has another encoding, such as Latin-1 or GBK. A guess could change a name or a secret.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => utf16(bytes, u16::from_be_bytes)?,
-        _ => {
-            let bytes = bytes.strip_prefix(MARK.as_bytes()).unwrap_or(bytes);
-            let invalid = |it: std::str::Utf8Error| after(&bytes[..it.valid_up_to()], "UTF-8");
-            return str::from_utf8(bytes).map(Cow::from).map_err(invalid);
-        }
-    };
-    Ok(text.strip_prefix(MARK).unwrap_or(&text).to_owned().into())
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut text = String::new();
-    for it in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(it.map_err(|_| after(text.as_bytes(), "UTF-16"))?);
+    let line = |text: &[u8], at: usize| text[..at].split(|it| *it == b'\n').count();
+    let is_marked = Encoding::for_bom(bytes).is_some();
+    // Without this check, ASCII in UTF-16 would pass as UTF-8.
+    if !is_marked && let Some(at) = bytes.iter().position(|it| *it == 0) {
+        return Err(NotText::ZeroByte(line(bytes, at)));
     }
-    if rest.is_empty() { Ok(text) } else { Err(after(text.as_bytes(), "UTF-16")) }
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if !is_malformed {
+        return Ok(text);
+    }
+    let line = if encoding == UTF_8 {
+        line(bytes, Encoding::utf8_valid_up_to(bytes))
+    } else {
+        line(text.as_bytes(), text.find(char::REPLACEMENT_CHARACTER).unwrap_or(0))
+    };
+    Err(if is_marked {
+        NotText::Damaged(line, encoding.name())
+    } else {
+        NotText::OtherEncoding(line)
+    })
 }
-
-/// The error for a mistake that follows the text `valid`.
-fn after(valid: &[u8], encoding: &'static str) -> NotText {
-    NotText { line: valid.split(|it| *it == b'\n').count(), encoding }
-}
-
-const MARK: &str = "\u{feff}";
 
 /// Parses a boolean in one of Go's forms.
 pub fn parse_bool(text: &str) -> Option<bool> {
@@ -105,28 +111,30 @@ fn a_word_for_a_shell_has_quotes_and_no_control_characters() {
 }
 
 #[test]
-fn each_encoding_gives_the_same_text() {
-    let text = "a = \"é😀\"\r\n";
-    for marked in [text.to_owned(), format!("{MARK}{text}")] {
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
-        for bytes in [marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
-        {
-            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
-        }
+fn each_marked_encoding_gives_the_same_text() {
+    let text = "a = \"é😀\u{fffd}\"\r\n";
+    let marked = format!("\u{feff}{text}");
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
+    let forms: [Vec<u8>; 4] =
+        [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
+    for bytes in forms {
+        assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
     }
 }
 
 #[test]
-fn an_error_names_the_line_and_the_encoding() {
-    let cases: [(&[u8], _); 3] = [
-        (b"a\nb\xe9", "line 2 is not valid UTF-8"),
-        (b"\xff\xfea\0b", "line 1 is not valid UTF-16"),
-        (b"\xff\xfe\n\0\x00\xd8a\0", "line 2 is not valid UTF-16"),
+fn no_encoding_is_guessed_and_an_error_names_the_line() {
+    let cases: [(&[u8], _); 8] = [
+        (b"a\nb\xe9", NotText::OtherEncoding(2)),
+        (b"\xef\xbf\xbd\n\n\xd6\xf7\xbf\xe2", NotText::OtherEncoding(3)),
+        (b"a\0=\0b\0", NotText::ZeroByte(1)),
+        (b"\0a\0=\0\xe9", NotText::ZeroByte(1)),
+        (b"\xef\xbb\xbf\n\xe9", NotText::Damaged(2, "UTF-8")),
+        (b"\xff\xfea\0b", NotText::Damaged(1, "UTF-16LE")),
+        (b"\xff\xfe\n\0\x00\xd8a\0", NotText::Damaged(2, "UTF-16LE")),
+        (b"\xfe\xff\0\n\xd8\x00\0a", NotText::Damaged(2, "UTF-16BE")),
     ];
     for (bytes, want) in cases {
-        assert_eq!(
-            decode(bytes).unwrap_err().to_string(),
-            format!("{want}: save the file as UTF-8")
-        );
+        assert_eq!(decode(bytes), Err(want), "{bytes:?}");
     }
 }

@@ -121,6 +121,24 @@ fn services_are_registered_from_files_as_the_agent_reads_them() {
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn properties_in_gbk_are_refused_until_they_are_converted() {
+    let agent = Agent::dev();
+    let folder = agent.dir().join("config");
+    fs::create_dir(&folder).unwrap();
+    let apply = |content: &[u8]| {
+        fs::write(folder.join("app.properties"), content).unwrap();
+        agent.cli(&["kv", "apply", "-expand", "-prefix=config/", folder.to_str().unwrap()])
+    };
+    let refused = apply(b"port=80\nname=\xd6\xf7\xbf\xe2\n");
+    let text = String::from_utf8(refused.stderr).unwrap();
+    assert!(text.contains("line 2 is not valid UTF-8") && text.contains("`iconv -f "), "{text}");
+    assert_eq!((refused.status.code(), agent.get("/v1/kv/config/?recurse").status), (Some(1), 404));
+    assert!(apply("port=80\nname=主库\n".as_bytes()).status.success());
+    assert_eq!(agent.get("/v1/kv/config/app/name?raw").body, "主库".as_bytes());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn keys_are_imported_from_each_form_of_an_export() {
     let agent = Agent::dev();
     let clean = r#"[{"key": "a", "flags": 3, "value": "eHl6eA=="}, {"key": "s/i/", "value": ""}]"#;

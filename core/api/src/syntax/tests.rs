@@ -64,9 +64,16 @@ fn settings_keep_their_spelling_in_each_encoding() {
 }
 
 #[test]
-fn properties_may_be_in_latin_1_unless_they_claim_another_encoding() {
-    assert_eq!(expanded("a.properties", b"# \xe9\na=\xfc\n"), "a=ü");
-    assert!(expanded("a.properties", b"\xef\xbb\xbfa=\xfc\n").contains("not valid UTF-8"));
+fn properties_in_another_encoding_are_refused_with_a_remedy() {
+    let (latin_1, gbk) = (&b"a=1\nb=\xfc\n"[..], &b"a=1\nb=\xd6\xf7\xbf\xe2\n"[..]);
+    let want =
+        "line 2 is not valid UTF-8: convert the file with `iconv -f <its encoding> -t UTF-8`";
+    for content in [latin_1, gbk] {
+        assert!(expanded("a.properties", content).ends_with(want));
+        assert!(check("a.properties", content, None).unwrap_err().ends_with(want));
+    }
+    assert!(expanded("a.properties", b"a\0=\0b\0").contains("line 1 is UTF-16"));
+    assert_eq!(expanded("a.properties", "a=\\u00fc主库\n"), "a=ü主库");
 }
 
 #[test]

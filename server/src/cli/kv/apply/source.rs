@@ -166,10 +166,7 @@ fn setting(file: &str, origin: &str, setting: syntax::Setting) -> (String, Wante
 
 /// A text without what editors add. `None`: the content is binary.
 fn normalized(content: &[u8]) -> Option<Vec<u8>> {
-    let is_marked = content.starts_with(&[0xff, 0xfe]) || content.starts_with(&[0xfe, 0xff]);
-    let text = text::decode(content)
-        .ok()
-        .filter(|it| is_marked || it.is_ascii() || !content.contains(&0))?;
+    let text = text::decode(content).ok()?;
     if text.contains(|it: char| it.is_control() && !it.is_whitespace()) {
         return None;
     }

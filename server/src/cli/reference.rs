@@ -18,6 +18,7 @@ fn the_page_of_commands_is_current() {
     let mut page = INTRODUCTION.to_owned() + &table(["Command", "Purpose"], overview);
     page += "\n## API options\n\nThe commands that call an agent share these flags.\n";
     page += &table(TITLES, shared.clone());
+    page += VARIABLES;
     page += &subcommands(&root, &[], &shared);
     check_page("commands.md", "server/src/cli", &page);
 }
@@ -95,4 +96,25 @@ const INTRODUCTION: &str = "# Commands
 
 A flag has one dash or two, and its value follows `=` or a space. Flags stand before the other arguments. Each
 command explains itself with `-help`. [The command line](../cli.md) describes output, hints and completion.
+";
+
+const VARIABLES: &str = "
+## Environment variables
+
+Commands also read these variables, which have no flag among the API options.
+
+| Variable | Meaning |
+| --- | --- |
+| `CONSUL_HTTP_SSL` | With `true`, an address without `https://` is also called over TLS. |
+| `CONSUL_HTTP_SSL_VERIFY` | With `false`, the agent's certificate is not verified. |
+| `CONSUL_HTTP_AUTH` | `user:password` for basic authentication at a proxy in front of the agent. |
+| `CONSUL_TOKEN`, `CONSUL_TOKEN_FILE` | For `env` and `template`: other names of `CONSUL_HTTP_TOKEN` and `CONSUL_HTTP_TOKEN_FILE`. |
+| `CONSUL_TEMPLATE_LOG`, `CONSUL_TEMPLATE_LOG_LEVEL` | For `template`: the level of its log, unless a flag or a file sets one. |
+
+Commands set these variables of Consul for the programs that they start.
+
+| Variable | Meaning |
+| --- | --- |
+| `CONSUL_INDEX` | The index of the change, for the handler of `watch` or of an agent's watch. |
+| `CONSUL_LOCK_HELD` | `true`, for the command of `lock`. |
 ";

@@ -245,6 +245,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "regex",
             "serde",
             "serde_json",
+            "signal-hook",
             "similar",
             "strsim",
             "tar",

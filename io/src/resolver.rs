@@ -6,7 +6,7 @@
 //!
 //! 1. Callers share the lookups of a name that are in progress. No answer is cached.
 //! 2. A lookup that has not got a thread yet ends with its last caller.
-//! 3. Each [`History`] has threads of its own, and the names of one domain cannot take all of them.
+//! 3. Each `History` has threads of its own, and the names of one domain cannot take all of them.
 //! 4. `localhost` and the names in `/etc/hosts` have further threads.
 
 mod hosts;

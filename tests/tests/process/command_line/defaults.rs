@@ -342,7 +342,8 @@ fn an_apply_takes_a_committed_file_that_a_pattern_matches_and_knows_the_patterns
                 .success()
         );
     }
-    desk.run("kv apply -prefix=a c/web").ends(0, "written");
+    let mut in_hook = desk.place.command("kv apply -prefix=a c/web", &[]);
+    desk.place.start(in_hook.env("GIT_DIR", ".git")).ends(0, "written");
 
     desk.place.write("home/.config/git/ignore", "*.local\n");
     desk.place.write("c/web/db.local", "hunter2");

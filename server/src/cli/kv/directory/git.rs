@@ -71,8 +71,11 @@ impl Checkout {
     pub(super) fn tracks(&self, name: &str) -> bool {
         let list = || {
             let mut git = Command::new("git");
-            // That setting would let the repository run a program.
-            git.args(["-c", "core.fsmonitor=", "ls-files", "-z", "--recurse-submodules"]);
+            // In a hook, these variables are relative to another directory.
+            git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
+            // The checkout of a job often belongs to another user. Only a monitor would let it run a program here.
+            git.args(["-c", "safe.directory=*", "-c", "core.fsmonitor="]);
+            git.args(["ls-files", "-z", "--recurse-submodules"]);
             let names =
                 git.current_dir(&self.root).output().map(|it| it.stdout).unwrap_or_default();
             String::from_utf8_lossy(&names).split('\0').map(str::to_owned).collect()

@@ -1,7 +1,6 @@
 //! The calls about access control.
 
 use tribune_api::acl::{Mode, Settings};
-use tribune_base::id::Index;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 use tribune_gossip::{Member, Status};
@@ -85,7 +84,7 @@ impl Agent {
     fn is_enforced_by_other_servers(&self) -> bool {
         let Some(server) = &self.server else { return false };
         let (raft, state) = (server.raft(), self.news.access(server));
-        if server.applied() == Index(0) && self.news.logged().is_none() {
+        if !state.has_acl() && state.founded().is_none() {
             // A new server can forward writes before it has the state.
             let mut others = self.cx.directory.own_servers().filter(|it| it.0 != raft.id());
             return others.any(|it| it.1.tags().settings.get(Setting::AclMode) == Some(ENFORCING));

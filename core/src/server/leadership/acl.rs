@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use tribune_acl::Access;
+use tribune_api::acl::AgentToken;
 use tribune_api::acl::internal::Changes;
-use tribune_api::acl::{AgentToken, Mode};
 use tribune_api::diagnosis::Finding;
 use tribune_api::http::Response;
 use tribune_base::cbor;
@@ -25,7 +25,7 @@ use crate::cx::Cx;
 use crate::event::Event;
 use crate::rpc::Request;
 use crate::rpc::calls::Origin;
-use crate::setting_tags::Setting;
+use crate::setting_tags::{ENFORCING, Setting};
 
 /// The state of these duties.
 #[derive(Debug, Default)]
@@ -49,10 +49,10 @@ impl AclDuties {
     pub(crate) fn configure(&mut self, leader: &mut LeaderContext<'_>) {
         let (context, state) = (leader.cx.config().context.clone(), leader.replica.view());
         let own = &context.acl;
-        if !own.is_on() && !state.has_acl() {
+        let settings = settings(leader, &Voters::of(leader, Duration::ZERO));
+        if !own.is_on() && !state.has_acl() && !settings.is_enforced {
             return;
         }
-        let settings = settings(leader, &Voters::of(leader, Duration::ZERO));
         let mut commands = vec![Command::Configure(settings).into()];
         if let Some(initial) = &own.initial_management
             && own.primary.is_none()
@@ -76,9 +76,11 @@ impl AclDuties {
     /// Stores what the voters have come to ask for.
     pub(super) fn review(&mut self, leader: &LeaderContext<'_>, voters: &Voters) {
         let state = leader.replica.view();
-        if state.has_acl() && self.queue.is_empty() && self.proposed <= leader.replica.applied() {
+        if self.queue.is_empty() && self.proposed <= leader.replica.applied() {
             let (stored, settings) = (&state.acl_status().settings, settings(leader, voters));
-            if (settings.default, settings.is_enforced) != (stored.default, stored.is_enforced) {
+            if settings.is_enforced != stored.is_enforced
+                || state.has_acl() && settings.default != stored.default
+            {
                 self.queue.push_back(Command::Configure(settings).into());
             }
         }
@@ -183,7 +185,8 @@ impl AclDuties {
     }
 }
 
-/// The settings to store. One voter is enough to deny by default, and it takes all of them to allow again.
+/// The settings to store. One voter is enough to enforce the rules or to deny by default, and it takes all of them to
+/// undo that.
 fn settings(leader: &LeaderContext<'_>, voters: &Voters) -> Settings {
     let (own, state) = (leader.cx.acl(), leader.replica.view());
     let stored = &state.acl_status().settings;
@@ -197,7 +200,7 @@ fn settings(leader: &LeaderContext<'_>, voters: &Voters) -> Settings {
     Settings {
         datacenter: leader.cx.config().context.datacenter.clone(),
         default,
-        is_enforced: own.own_mode() == Mode::Enforcing || stays_enforced,
+        is_enforced: voters.any_has(Setting::AclMode, ENFORCING) || stays_enforced,
         is_secondary: own.primary.is_some(),
     }
 }

@@ -142,8 +142,8 @@ impl Voters {
                     .push(format!("The setting {key} of {others} differs from that of {most}."));
             }
         }
-        let advice = "Give all servers the same value. Until then, the cluster does not relax its access \
-                      control or shorten its history.";
+        let advice = "Give all servers the same value. Until then, the strictest access control and \
+                      the longest history of the running voters apply.";
         (!sentences.is_empty())
             .then(|| Severity::Warning.finding("settings_differ", "", sentences.join(" "), advice))
     }

@@ -183,7 +183,24 @@ fn a_server_relaxes_its_mode_only_when_all_running_voters_ask_for_that() {
         world.stop(third.unwrap());
         world.run(secs(15));
         assert_eq!(statuses(&mut world, &[&leader, &follower, "c9"]), [200; 3]);
+        world.changes.insert(third.unwrap().into(), |it| it.acl = closed());
+        world.start(third.unwrap());
+        world.join(third.unwrap(), &leader);
+        world.run(secs(15));
+        assert_eq!(statuses(&mut world, &[&leader, &follower, "c9"]), [403; 3]);
     }
+}
+
+#[test]
+fn a_leader_without_access_control_enforces_the_rules_if_a_follower_does() {
+    let mut world = World::of(3);
+    world.configure_all(&turned_off());
+    let (leader, follower) = (world.leader().unwrap(), world.follower());
+    world.configure(&follower, closed());
+    world.run(secs(5));
+    assert_eq!(world.send(&leader, "", Put, "kv/a", "").status, 403);
+    world.configure_all(&turned_off());
+    assert_eq!(world.send(&leader, "", Put, "kv/a", "").status, 200);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tribune_state::Format;
 use crate::pool_kind::PoolKind;
 use crate::rpc::Peer;
 
-/// News about the format of the stored data, and the [cap](crate::Agent::with_max_format) on it.
+/// News about the format of the stored data, and the [cap](crate::shell::Start::max_format) on it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FormatEvent {
     /// The state of this server has this format from now on.

@@ -55,8 +55,6 @@ pub mod admission;
 mod agent;
 mod call;
 mod client;
-#[doc(hidden)]
-pub mod compat;
 pub mod config;
 mod cx;
 mod deadlines;

@@ -31,7 +31,6 @@ mod affinity;
 pub mod backup;
 pub mod check;
 pub mod clock;
-mod compat;
 pub mod disk;
 pub mod driver;
 pub mod edge;

@@ -29,9 +29,6 @@ pub use self::exchange::{Action, Exchange, Resolution};
 use crate::call::Call;
 pub use crate::client::fallback::dns::AnswerKey;
 use crate::client::shown::{Found, Terms};
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::LastAnswers;
 use crate::rpc::{Forward, Recipient, Request};
 use crate::subscription::{LEASE, LocalView, Lookup};
 use crate::view::View;

@@ -115,19 +115,9 @@ impl Keeper {
         matches!(self.work.front(), Some(Work::Reseal(_)))
     }
 
-    /// Returns the next task. `draw` returns an unpredictable key.
+    /// Returns the next task. `draw` returns an unpredictable key, or one that the operator provides. A rotation waits
+    /// until that is a new one.
     pub fn next(
-        &mut self,
-        stored: Stored<'_>,
-        view: &View,
-        now: Instant,
-        draw: &mut dyn FnMut() -> ClusterKey,
-    ) -> KeyTask {
-        self.next_with(stored, view, now, &mut || Ok(draw()))
-    }
-
-    /// Like [`next`](Self::next), for a key that the operator provides. A rotation waits until that is a new one.
-    pub fn next_with(
         &mut self,
         stored: Stored<'_>,
         view: &View,

@@ -105,7 +105,7 @@ impl EdgeState {
         now: Instant,
         on_change: impl Fn(CacheChange) + Send + Sync + 'static,
     ) {
-        self.dns_fallback.change(|it| it.restore_within(age_max, answers, view, now));
+        self.dns_fallback.change(|it| it.restore(age_max, answers, view, now));
         _ = self.dns_fallback.on_change.set(ChangeListener(Box::new(on_change)));
     }
 

@@ -171,14 +171,8 @@ impl Store<AnswerKey> {
         answers
     }
 
-    /// Adds the answers of an earlier run.
-    pub fn restore(&mut self, answers: Vec<SavedAnswer>, view: &View, now: Instant) {
-        self.restore_within(saved_cache::AGE_MAX, answers, view, now);
-    }
-
-    /// The same. They end when they have the age `age_max`.
-    #[doc(hidden)]
-    pub fn restore_within(
+    /// Adds the answers of an earlier run. They end when they have the age `age_max`.
+    pub fn restore(
         &mut self,
         age_max: Duration,
         answers: Vec<SavedAnswer>,
@@ -204,15 +198,41 @@ const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
 
 #[cfg(test)]
 mod tests {
-    #![allow(deprecated)]
-
-    use tribune_api::http::Response;
-
-    use crate::compat::LastAnswers;
     use tribune_api::acl::Mode;
+    use tribune_api::http::Response;
     use tribune_api::plan::Context;
 
+    use super::super::Plan;
     use super::*;
+
+    /// The store, as the exchange of a question uses it.
+    #[derive(Default)]
+    struct LastAnswers(Store<AnswerKey>);
+
+    impl LastAnswers {
+        fn patience(
+            &mut self,
+            key: &AnswerKey,
+            (view, now): (&View, Instant),
+            config: &Config,
+        ) -> Option<Duration> {
+            let plan = self.0.plan(now, key, &key.terms(view, config), false);
+            if let Plan::Ask(timeout) = plan { timeout } else { Some(Duration::ZERO) }
+        }
+
+        fn repeat(
+            &mut self,
+            key: &AnswerKey,
+            (view, now): (&View, Instant),
+            config: &Config,
+        ) -> Option<Response> {
+            Some(self.0.repeat(now, key, &key.terms(view, config))?.response)
+        }
+
+        fn record(&mut self, key: &AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
+            self.0.record(key, asked, Verdict::of_dns(rcode as u8, false), response, usize::MAX);
+        }
+    }
 
     fn key(number: u32) -> AnswerKey {
         AnswerKey { meaning: number.to_string(), form: vec![1], ..AnswerKey::default() }
@@ -228,7 +248,7 @@ mod tests {
 
     fn with_one_answer() -> LastAnswers {
         let mut last = LastAnswers::default();
-        last.record(key(0), at(0), Rcode::NoError, &response(b"first"));
+        last.record(&key(0), at(0), Rcode::NoError, &response(b"first"));
         last
     }
 
@@ -249,13 +269,13 @@ mod tests {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
         assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(TIMEOUT));
-        last.record(key(0), at(1), Rcode::ServFail, &response(b"failure"));
+        last.record(&key(0), at(1), Rcode::ServFail, &response(b"failure"));
         assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap().body, "first");
         let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), (&view, at(it)), &config));
         assert_eq!(waits, [Duration::ZERO, OUTAGE_TIMEOUT, Duration::ZERO].map(Some));
-        last.record(key(0), at(1_002), Rcode::NoError, &response(b"second"));
+        last.record(&key(0), at(1_002), Rcode::NoError, &response(b"second"));
         assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(TIMEOUT));
-        last.record(key(0), at(1_004), Rcode::NxDomain, &response(b""));
+        last.record(&key(0), at(1_004), Rcode::NxDomain, &response(b""));
         assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.0.len), (None, 0));
     }
 
@@ -263,12 +283,12 @@ mod tests {
     fn another_format_gets_the_newest_response_until_the_name_is_gone() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
-        last.record(key(0).with_format(1), at(1), Rcode::NoError, &response(b"second"));
+        last.record(&key(0).with_format(1), at(1), Rcode::NoError, &response(b"second"));
         let mut repeat =
             |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap().body;
         assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
         let other_type = AnswerKey { form: vec![2], ..key(0) };
-        last.record(other_type.with_format(2), at(3), Rcode::NxDomain, &response(b""));
+        last.record(&other_type.with_format(2), at(3), Rcode::NxDomain, &response(b""));
         assert_eq!((last.0.entries.len(), last.0.len), (0, 0));
     }
 
@@ -300,11 +320,11 @@ mod tests {
     fn only_names_that_exist_take_room_and_the_oldest_give_way() {
         let mut last = with_one_answer();
         (1..100).for_each(|it| {
-            last.record(key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]));
+            last.record(&key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]));
         });
         assert_eq!(last.0.entries.len(), 1);
         (1..100).for_each(|it| {
-            last.record(key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]));
+            last.record(&key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]));
         });
         assert!(last.0.len <= AnswerKey::STORE_LEN_MAX);
         assert_eq!([0, 99].map(|it| last.0.entries.contains_key(&key(it))), [false, true]);

@@ -92,7 +92,6 @@ impl World {
     }
 
     /// Makes a running server doubt the end of its log, as a late heartbeat for its predecessor does.
-    #[allow(deprecated, reason = "no input has this effect on a running server")]
     pub fn repair_log(&mut self, name: &str) {
         self.step(name, |it| it.agent.begin_repair(Default::default()));
     }

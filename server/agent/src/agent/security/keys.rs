@@ -177,7 +177,7 @@ impl Credentials {
             Some(path) => read_keys(path).map(|it| it.0[0].clone()).map_err(|it| it.to_string()),
             None => Ok(ClusterKey(entropy::secret())),
         };
-        let mut next = || keeper.next_with(stored, &view, agent.now(), &mut draw);
+        let mut next = || keeper.next(stored, &view, agent.now(), &mut draw);
         if is_slow { block_in_place(next) } else { next() }
     }
 }

@@ -61,7 +61,7 @@ impl World {
             derived: &[],
             keyrings: &[Vec::new(), Vec::new()],
         };
-        let mut draw = || ClusterKey(Digest::of(&[&serial.to_le_bytes()]).0);
+        let mut draw = || Ok(ClusterKey(Digest::of(&[&serial.to_le_bytes()]).0));
         let mut delay = Duration::ZERO;
         match keeper.next(stored, &view, self.instant(n), &mut draw) {
             KeyTask::Idle(pause) => {

@@ -6,7 +6,10 @@ mod direct;
 mod findings;
 mod forward;
 mod identity;
+mod leave;
 mod members;
+mod news;
+mod stats;
 mod track;
 
 use std::collections::BTreeSet;
@@ -23,38 +26,38 @@ use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefini
 use tribune_raft as raft;
 use tribune_state::{Format, Snapshot, Store};
 
-use crate::call::Call;
+use self::leave::Leave;
+use self::news::News;
+use crate::client::home::Home;
 use crate::client::lookups::Lookups;
 use crate::client::shared_query::SharedQueries;
 use crate::client::tokens::Tokens;
-use crate::config::Config;
+use crate::common::copies::Copies;
+use crate::common::files::Files;
+use crate::common::incarnation::ClientMoves;
+use crate::common::local::LocalSync;
+use crate::common::membership::Membership;
+use crate::common::membership::claims::Claims;
+use crate::common::membership::user_event::UserEvents;
+use crate::common::problems::Problems;
+use crate::contract::call::Call;
+use crate::contract::config::Config;
+use crate::contract::event::Event;
+use crate::contract::formats::Formats;
+use crate::contract::input::Input;
+use crate::contract::output::Output;
+use crate::contract::reply::Reply;
+use crate::contract::start::{Job, LogState, ShellInput, Start, Started};
+use crate::cx::calls::{CallResult, Origin, Target};
+use crate::cx::pending::{PendingOperatorCall, PendingRead, ServerRequest};
 use crate::cx::{Cx, TRAVEL_MAX};
-use crate::event::Event;
-use crate::formats::Formats;
-use crate::identity::copies::Copies;
-use crate::identity::files::Files;
-use crate::identity::home::Home;
-use crate::identity::incarnation::ClientMoves;
-use crate::identity::recovery_check::RecoveryCheck;
-use crate::input::Input;
-use crate::leave::Leave;
-use crate::local::LocalSync;
-use crate::membership::Membership;
-use crate::membership::claims::Claims;
-use crate::membership::user_event::UserEvents;
-use crate::news::News;
-use crate::output::Output;
-use crate::pending::{PendingOperatorCall, PendingRead, RequestId, ServerRequest};
-use crate::pool_kind::PoolKind;
-use crate::problems::Problems;
-use crate::reply::Reply;
-use crate::rpc::calls::{CallResult, Origin, Target};
-use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
-use crate::shell::{Job, LogState, ShellInput, Start, Started};
-use crate::stats;
-use crate::tracking::WriteOrder;
+use crate::server::recovery_check::RecoveryCheck;
+use crate::view::render::RequestId;
 use crate::view::{View, ViewVersion};
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::{self, IncomingId, Peer, RpcError};
+use crate::wire::tracking::WriteOrder;
 
 /// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
 /// contract.
@@ -96,7 +99,7 @@ pub struct Restored {
     pub raft: raft::Restored,
     /// The servers that remain after a quorum was lost permanently. This server has a log and is one of them.
     pub recover: Option<raft::Configuration>,
-    /// The services and checks that clients have registered, and the files of [`identity`](crate::identity).
+    /// The services and checks that clients have registered, and the files of [`identity`](crate::wire::identity).
     pub files: Vec<PersistedFile>,
     /// The services in the configuration.
     pub services: Vec<ServiceDefinition>,
@@ -308,15 +311,6 @@ impl Agent {
         }
     }
 
-    /// The time of the last step.
-    pub(crate) const fn now(&self) -> Instant {
-        self.cx.now()
-    }
-
-    pub(crate) const fn is_server(&self) -> bool {
-        self.server.is_some()
-    }
-
     pub(crate) const fn set_list_limit(&mut self, len_max: usize) {
         self.local.list_len_max = len_max;
     }
@@ -476,12 +470,9 @@ impl Agent {
             server.announce(&mut self.cx, &mut self.membership, leaves);
             self.news.follow(&self.cx, server, &mut self.membership, &mut self.local);
         } else if self.leave.is_none() {
-            self.problems.announce(
-                &self.cx,
-                &mut self.membership,
-                self.local.services(),
-                &self.tokens,
-            );
+            self.problems.announce(&self.cx, &mut self.membership, self.local.services(), |it| {
+                self.tokens.status(it)
+            });
         }
     }
 

@@ -1,6 +1,15 @@
 //! What all components of an agent use: configuration, time, randomness, outputs, the clients that wait for
 //! a reply, and calls to other agents.
 
+pub(crate) mod calls;
+pub(crate) mod deadlines;
+pub(crate) mod directory;
+pub(crate) mod local_writes;
+pub(crate) mod own_writes;
+pub(crate) mod pending;
+pub(crate) mod rechecks;
+pub(crate) mod tolerated;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,20 +27,21 @@ use tribune_gossip::ORIGIN_TAG;
 use tribune_state::Format;
 use tribune_state::receipt::Mark;
 
-use crate::config::Config;
-use crate::event::Event;
-use crate::formats::Formats;
-use crate::message::ServerMessage;
-use crate::output::Output;
-use crate::pending::{Pending, PendingRequests, RequestId};
-use crate::reply::Reply;
-use crate::rpc::calls::{CallResult, Calls, Origin, Target};
-use crate::rpc::directory::ServerDirectory;
-use crate::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, RpcError};
-use crate::security::Security;
-use crate::tolerated::Tolerated;
-use crate::tracking::{Next, OwnWrites};
+use self::calls::{CallResult, Calls, Origin, Target};
+use self::directory::ServerDirectory;
+use self::own_writes::{Next, OwnWrites};
+use self::pending::{Pending, PendingRequests};
+use self::tolerated::Tolerated;
+use crate::contract::config::Config;
+use crate::contract::event::Event;
+use crate::contract::formats::Formats;
+use crate::contract::output::Output;
+use crate::contract::reply::Reply;
+use crate::contract::security::Security;
 use crate::view::moved_start;
+use crate::view::render::RequestId;
+use crate::wire::message::ServerMessage;
+use crate::wire::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, RpcError};
 
 /// The context of a step of the agent.
 #[derive(Debug)]

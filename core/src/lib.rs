@@ -51,57 +51,32 @@
 
 #![forbid(unsafe_code)]
 
-pub mod admission;
 mod agent;
-mod call;
+pub mod background;
 mod client;
-pub mod config;
+mod common;
+mod contract;
 mod cx;
-mod deadlines;
-pub mod event;
-mod formats;
-pub mod identity;
-pub mod input;
-mod leave;
-mod local;
-mod membership;
-pub mod message;
-mod news;
-pub mod output;
-mod pending;
-mod pool_kind;
-mod problems;
-mod rechecks;
-mod render;
-mod reply;
 pub mod request;
-pub mod rpc;
-pub mod security;
 mod server;
-mod setting_tags;
-#[doc(hidden)]
-pub mod shell;
-mod stats;
-pub mod subscription;
-mod tolerated;
-mod tracking;
 pub mod view;
+mod wire;
 
 pub use agent::{Agent, Restored};
-pub use call::Call;
-pub use client::{fallback, saved_cache};
-pub use config::{Config, Encryption};
-pub use event::Event;
-pub use input::Input;
-pub use membership::server_tags::ORDERS_WRITES_TAG;
-pub use membership::{join, recovery};
-pub use message::ServerMessage;
-pub use output::Output;
-pub use pending::RequestId;
-pub use pool_kind::PoolKind;
-pub use render::{Answer, Answers, Pieces, Question, RenderJob, Rendered, Uncached, digest};
-pub use reply::{Reply, Restart};
-pub use request::{Arrival, Attempt, Step};
-pub use server::{bootstrap, comparison};
-pub use tracking::{Tracking, WriteOrder};
+pub use contract::call::Call;
+pub use contract::config::{Config, Encryption};
+pub use contract::event::Event;
+pub use contract::input::Input;
+pub use contract::output::Output;
+pub use contract::reply::{Reply, Restart};
+pub use contract::{call, config, event, input, output, saved_cache, security, start};
+pub use request::{Arrival, Attempt, Step, admission, fallback};
+pub use view::render::{
+    Answer, Answers, Pieces, Question, RenderJob, Rendered, RequestId, Uncached, digest,
+};
 pub use view::{Freshness, View, ViewVersion};
+pub use wire::message::ServerMessage;
+pub use wire::pool_kind::PoolKind;
+pub use wire::server_tags::ORDERS_WRITES_TAG;
+pub use wire::tracking::{Tracking, WriteOrder};
+pub use wire::{identity, message, rpc, subscription};

@@ -11,10 +11,13 @@
 //! ```
 
 mod access;
+pub mod admission;
 pub mod dns;
 mod exchange;
+pub mod fallback;
 #[doc(hidden)]
 pub mod forwarded;
+pub(crate) mod inquiry;
 mod local_read;
 pub mod rebinding;
 #[doc(hidden)]
@@ -40,11 +43,11 @@ use tribune_state::kv_history::Now;
 
 pub use self::access::Attempt;
 pub use self::exchange::{Action, AgentSnapshot, Exchange, IncomingRequest, Requester, Task};
-use crate::call::Call;
-use crate::pool_kind::PoolKind;
-use crate::render::{self, Answer, Answers};
-use crate::rpc::{self, Forward, Recipient};
+use crate::contract::call::Call;
 use crate::view::View;
+use crate::view::render::{self, Answer, Answers};
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::{self, Forward, Recipient};
 
 /// The result of evaluating a request once.
 #[derive(Debug)]

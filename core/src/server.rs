@@ -8,9 +8,9 @@
 
 mod anti_entropy;
 mod availability;
-pub mod bootstrap;
+mod bootstrap;
 mod change_expiry;
-pub mod comparison;
+mod comparison;
 pub(crate) mod consensus;
 mod contact;
 mod copies;
@@ -18,6 +18,7 @@ mod discovery;
 mod failover;
 mod generations;
 mod halt;
+pub(crate) mod incoming;
 mod integrity;
 mod intentions;
 mod leadership;
@@ -31,6 +32,7 @@ mod publisher;
 mod raft_outputs;
 mod read;
 mod recent_writes;
+pub(crate) mod recovery_check;
 mod replica;
 mod split;
 mod token_watches;
@@ -49,18 +51,19 @@ use tribune_state::Store;
 use tribune_state::acl::Revision;
 use tribune_state::receipt::Mark;
 
+use crate::common::files::Files;
+use crate::common::incarnation::ServerMoves;
+use crate::common::local::LocalSync;
+use crate::common::membership::Membership;
+use crate::contract::input::Input;
+use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::identity::files::Files;
-use crate::identity::incarnation::ServerMoves;
-use crate::input::Input;
-use crate::local::LocalSync;
-use crate::membership::Membership;
-use crate::message::ServerMessage;
-use crate::output::Output;
-use crate::pending::{RequestId, ServerRequest};
-use crate::rpc::calls::{CallResult, Origin};
-use crate::rpc::{self, Call, IncomingId, Peer, RpcError, SyncCaller};
+use crate::cx::calls::{CallResult, Origin};
+use crate::cx::pending::ServerRequest;
+use crate::view::render::RequestId;
 use crate::view::{Freshness, ViewVersion};
+use crate::wire::message::ServerMessage;
+use crate::wire::rpc::{self, Call, IncomingId, Peer, RpcError, SyncCaller};
 use bootstrap::Bootstrap;
 use change_expiry::ChangeExpiry;
 use comparison::Comparisons;
@@ -598,6 +601,3 @@ impl Server {
         debug_assert_eq!(cx.pending.count_changes(), self.reads.parked_count());
     }
 }
-
-/// The output of the check for an agent that has failed.
-pub(crate) const AGENT_FAILED: &str = "Agent not live or unreachable";

@@ -1,11 +1,14 @@
 //! Views: snapshots of an agent that other threads read.
 
+pub(crate) mod render;
+pub(crate) mod shown;
+
 use std::sync::Arc;
 
 use tribune_acl::Caller;
 use tribune_api::acl::Redactor;
 use tribune_api::coordinate::Coordinates;
-use tribune_api::diagnosis::Exclusion;
+use tribune_api::diagnosis::{Exclusion, Finding, Severity};
 use tribune_api::http::{Effective, ReadMeta};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
@@ -14,8 +17,8 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
 
-use crate::security::TlsStatus;
-use crate::subscription::LocalViews;
+pub use self::shown::{LocalView, LocalViews};
+use crate::wire::rpc::{Forward, Recipient, Request, RpcError};
 
 /// The state of an agent at one moment, and how fresh it is.
 ///
@@ -224,6 +227,85 @@ pub(crate) fn moved_start(started: WallTime, now: Instant, wall: WallTime) -> Op
 
 /// The two clocks are not read at the same moment. Up to this difference, the wall clock was not set.
 const CLOCK_JITTER_MS: u64 = 20;
+
+/// How far an agent uses TLS with other agents.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct TlsStatus {
+    /// When the certificate of the agent expires. `None`: it has none.
+    pub expires: Option<WallTime>,
+    /// When the last of the trusted authorities expires. `None`: there is none.
+    pub authority_expires: Option<WallTime>,
+    /// Whether the agent renews its certificate itself.
+    pub is_renewed: bool,
+    /// Whether outgoing connections require TLS.
+    pub verify_outgoing: bool,
+    /// Whether incoming connections require TLS and a certificate.
+    pub verify_incoming: bool,
+    /// Whether servers need the certificate of a server.
+    pub verify_server_hostname: bool,
+}
+
+impl TlsStatus {
+    /// That TLS is configured, but does not yet keep others out.
+    pub(crate) fn finding(self, node: &str, is_server: bool) -> Option<Finding> {
+        let (problem, key) = if is_server && self.verify_outgoing && !self.verify_incoming {
+            (
+                format!("{node} uses TLS, but still admits agents without a certificate."),
+                "verify_incoming",
+            )
+        } else if (self.verify_incoming || self.verify_outgoing) && !self.verify_server_hostname {
+            (
+                format!("{node} accepts an agent with any certificate as a server."),
+                "verify_server_hostname",
+            )
+        } else {
+            return None;
+        };
+        let advice =
+            format!("Set {key} = true. `tribune operator tls` shows how far each agent is.");
+        Some(Severity::Warning.finding("tls_incomplete", node, problem, &advice))
+    }
+}
+
+impl Forward {
+    /// Checks whether the agent with this view may answer. A server that takes no other requests still says why.
+    ///
+    /// # Errors
+    ///
+    /// The caller should ask another agent.
+    pub fn check(&self, view: &View) -> Result<(), RpcError> {
+        if view.is_server && matches!(self.request, Request::Report | Request::ReportFor(_)) {
+            return Ok(());
+        }
+        // The report is not filtered, and only servers may send to this kind of recipient.
+        if matches!(self.request, Request::Survey(_))
+            && !matches!(self.recipient, Recipient::Agent(_))
+        {
+            return Err(RpcError::Denied);
+        }
+        self.recipient.check(view)
+    }
+}
+
+impl Recipient {
+    /// Checks whether the agent with this view may answer the request.
+    ///
+    /// # Errors
+    ///
+    /// The caller should ask another agent.
+    pub fn check(&self, view: &View) -> Result<(), RpcError> {
+        match self {
+            Self::Agent(name) if *name == view.context.node => Ok(()),
+            Self::Agent(_) => Err(RpcError::Denied),
+            _ if !view.is_server => Err(RpcError::Denied),
+            Self::AnyServer | Self::Datacenter(_) if view.is_leaving => Err(RpcError::ShuttingDown),
+            Self::AnyServer => Ok(()),
+            Self::Leader if view.freshness.leads => Ok(()),
+            Self::Datacenter(name) if *name == view.context.datacenter => Ok(()),
+            Self::Leader | Self::Datacenter(_) => Err(RpcError::NotLeader),
+        }
+    }
+}
 
 #[test]
 fn the_state_of_a_leader_ages_after_its_lease() {

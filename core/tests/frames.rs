@@ -19,8 +19,8 @@ use tribune_base::cbor::{decode, encode};
 use tribune_base::id::{ClusterId, Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
-use tribune_core::comparison::HashReply;
+use tribune_core::message::HashReply;
+use tribune_core::message::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
     ServerIdentity, SyncCaller, SyncTokens,

@@ -14,7 +14,7 @@ use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::security::Security;
-use tribune_core::shell::ShellInput;
+use tribune_core::start::ShellInput;
 use tribune_core::{Call, Input, Reply, RequestId, View, WriteOrder};
 use tribune_state::catalog::Name;
 use tribune_state::trust;

@@ -7,7 +7,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use tribune_base::time::Instant;
-use tribune_core::join::{Action, Joiner, Report, Settings, Source};
+use tribune_core::background::join::{Action, Joiner, Report, Settings};
+use tribune_core::call::Source;
 use tribune_core::{Call, PoolKind, Reply};
 
 pub use crate::address::{resolve, with_port};

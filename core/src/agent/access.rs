@@ -6,10 +6,10 @@ use tribune_base::time::Duration;
 use tribune_gossip::{Member, Status};
 
 use super::Agent;
-use crate::config::{CLOSED, MODE_TAG, PERMISSIVE};
-use crate::event::Event;
-use crate::pending::{PendingRead, RequestId, ServerRequest};
-use crate::setting_tags::{ENFORCING, Setting};
+use crate::contract::event::Event;
+use crate::cx::pending::{PendingRead, ServerRequest};
+use crate::view::render::RequestId;
+use crate::wire::setting_tags::{CLOSED, ENFORCING, MODE_TAG, PERMISSIVE, Setting};
 
 impl Agent {
     /// Restarts a request once this agent knows what its token permits.

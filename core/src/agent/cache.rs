@@ -8,12 +8,13 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
-use crate::client::saved_cache::{
+use crate::client::save_schedule::Schedule;
+use crate::contract::event::Event;
+use crate::contract::saved_cache::{
     self, CacheChange, CacheFile, CacheFileError, CacheJob, CacheScope, Head, PATH, Reader,
-    SavedAnswer, SavedToken, Schedule,
+    SavedAnswer, SavedToken,
 };
-use crate::event::Event;
-use crate::shell::{CacheSource, RestoredAnswers};
+use crate::contract::start::{CacheSource, RestoredAnswers};
 
 /// The state of the file.
 #[derive(Debug, Default)]
@@ -81,7 +82,8 @@ impl Agent {
         age_max: Duration,
         file: &mut dyn CacheFile,
     ) -> Result<Vec<SavedAnswer>, CacheFileError> {
-        let (Head { confirmation, .. }, mut reader) = Reader::open(&self.cx, file)?;
+        let (Head { confirmation, .. }, mut reader) =
+            Reader::open(self.cx.config(), self.cx.origin, file)?;
         let is_clock_behind = self.cx.wall() + CLOCK_TOLERANCE < confirmation.at;
         if is_clock_behind {
             let advice =
@@ -208,7 +210,7 @@ impl Agent {
         let of_views = subjects.iter().flat_map(|it| &it.1).map(|it| it.token);
         let dns_token = cx.acl().dns_token().map(|it| it.digest);
         saving.in_next_file = of_views.chain([dns_token]).collect();
-        let head = Head::new(cx, lookups.confirmation(cx));
+        let head = Head::new(cx.config(), cx.origin, lookups.confirmation(cx));
         CacheJob { head, subjects, tokens, has_revocation: saving.schedule.begin() }
     }
 }

@@ -8,10 +8,10 @@ use tribune_raft as raft;
 use tribune_state::Store;
 
 use super::Agent;
-use crate::pending::RequestId;
-use crate::rpc::CallId;
-use crate::rpc::calls::Origin;
+use crate::cx::calls::Origin;
 use crate::server::Server;
+use crate::view::render::RequestId;
+use crate::wire::rpc::CallId;
 
 impl Agent {
     fn server(&self) -> &Server {

@@ -5,8 +5,9 @@ use tribune_api::agent::Stats;
 use tribune_api::diagnosis::{self, Finding, Severity};
 
 use super::Agent;
-use crate::reply::Reply;
-use crate::{problems, stats};
+use crate::agent::stats;
+use crate::common::problems;
+use crate::contract::reply::Reply;
 
 impl Agent {
     /// The reply to [`Call::Stats`](crate::Call::Stats).

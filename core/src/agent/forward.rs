@@ -5,9 +5,10 @@ use tribune_api::http::Response;
 use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
-use crate::pending::{Pending, RequestId, ServerRequest};
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Forward, Reply, Request, RpcError};
+use crate::cx::calls::{Origin, Target};
+use crate::cx::pending::{Pending, ServerRequest};
+use crate::view::render::RequestId;
+use crate::wire::rpc::{Call, Forward, Reply, Request, RpcError};
 
 impl Agent {
     /// Forwards a request that may block for `wait`.

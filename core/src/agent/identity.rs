@@ -1,4 +1,4 @@
-//! The agent while it asks whether it is a copy, and its part in [`identity`](crate::identity).
+//! The agent while it asks whether it is a copy, and its part in [`identity`](crate::wire::identity).
 
 use std::net::SocketAddr;
 
@@ -6,15 +6,15 @@ use tribune_base::id::ClusterId;
 use tribune_gossip::Sighting;
 
 use super::Agent;
-use crate::identity::Meeting;
-use crate::identity::copies::{Errand, Process};
-use crate::input::Input;
-use crate::membership::join::Source;
-use crate::pending::RequestId;
-use crate::pool_kind::PoolKind;
-use crate::reply::Restart;
-use crate::rpc::calls::{CallResult, Origin};
-use crate::rpc::{Call, Origins, Peer, Reply, RpcError};
+use crate::common::copies::Process;
+use crate::contract::call::Source;
+use crate::contract::input::Input;
+use crate::contract::reply::Restart;
+use crate::cx::calls::{CallResult, Errand, Origin};
+use crate::view::render::RequestId;
+use crate::wire::identity::Meeting;
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::{Call, Origins, Peer, Reply, RpcError};
 
 /// What has arrived while the agent may not act. For its components, that time is like a pause of the process.
 #[derive(Debug, Default)]

@@ -6,15 +6,16 @@ use tribune_base::id::ServerId;
 use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Agent;
+use crate::common::generation::Generation;
+use crate::common::local::LocalSync;
+use crate::common::membership::PoolEvent;
+use crate::common::membership::claims::needs_confirmation;
+use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::identity::generation::Generation;
-use crate::local::LocalSync;
-use crate::membership::claims::needs_confirmation;
-use crate::membership::{PoolEvent, ServerTags};
-use crate::pool_kind::PoolKind;
-use crate::rpc::Reply;
-use crate::rpc::calls::{Origin, Target};
+use crate::cx::calls::{Origin, Target};
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::Reply;
+use crate::wire::server_tags::ServerTags;
 
 impl Agent {
     pub(super) fn on_pool_event(&mut self, pool: PoolKind, event: PoolEvent) {

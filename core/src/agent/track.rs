@@ -1,4 +1,4 @@
-//! The agent's part in [exactly-once writes](crate::tracking).
+//! The agent's part in [exactly-once writes](crate::wire::tracking).
 
 use tribune_api::plan::Write;
 use tribune_base::id::Uuid;
@@ -7,10 +7,12 @@ use tribune_state::Format;
 use tribune_state::receipt::{INQUIRY_MAX, Mark};
 
 use super::Agent;
-use crate::call::Call;
-use crate::pending::{PendingWrite, RequestId, ServerRequest};
-use crate::rpc::{Forward, Request};
-use crate::tracking::{Next, OwnWrites, TRANSIT_MAX, WriteOrder};
+use crate::contract::call::Call;
+use crate::cx::own_writes::{Next, OwnWrites};
+use crate::cx::pending::{PendingWrite, ServerRequest};
+use crate::view::render::RequestId;
+use crate::wire::rpc::{Forward, Request};
+use crate::wire::tracking::{TRANSIT_MAX, WriteOrder};
 
 impl Agent {
     /// From now on, this agent finds out what became of a write that gets no response.

@@ -12,7 +12,7 @@ use tribune_state::catalog::{Name, SERF_HEALTH, fold};
 use tribune_state::excerpt::{Excerpt, Subject};
 use tribune_state::{Check, HealthInstance, OwnedInstance, Service, Status};
 
-use crate::server::AGENT_FAILED;
+use crate::wire::subscription::AGENT_FAILED;
 
 /// Decides which reports of failures the agent believes. An agent that has lost the network finds all members failed.
 #[derive(Debug, Default)]

@@ -7,14 +7,14 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::catalog::Name;
 use tribune_state::format::Format;
 
-use super::saved_cache::{self, Confirmation};
-use super::shown::Contact;
 use super::table::Table;
+use crate::contract::saved_cache::{self, Confirmation};
 use crate::cx::Cx;
-use crate::rpc::Call;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::directory::LAG_MAX;
-use crate::subscription::{HOLD, LEASE, Poll, Renewal, Updates};
+use crate::cx::calls::{Origin, Target};
+use crate::cx::directory::LAG_MAX;
+use crate::view::shown::Contact;
+use crate::wire::rpc::Call;
+use crate::wire::subscription::{HOLD, LEASE, Poll, Renewal, Updates};
 
 /// The connection of an agent's views with the servers.
 #[derive(Debug, Default)]

@@ -19,16 +19,19 @@ use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::amendment::{Hearing, Knowledge, OwnServices};
 use super::link::Link;
-use super::saved_cache::{CacheChange, CacheScope, Confirmation, SavedSubject, SavedView};
-use super::shown::Contact;
 use super::table::Table;
+use crate::common::membership::Membership;
+use crate::contract::reply::Restart;
+use crate::contract::saved_cache::{
+    CacheChange, CacheScope, Confirmation, SavedSubject, SavedView,
+};
 use crate::cx::Cx;
-use crate::membership::Membership;
-use crate::pending::{Pending, RequestId};
-use crate::reply::Restart;
-use crate::rpc::calls::CUT_OFF_MAX;
-use crate::rpc::{Reply, RpcError};
-use crate::subscription::{Delivery, LEASE, LocalViews, Lookup, MISSED_MAX, Updates, ViewId};
+use crate::cx::calls::CUT_OFF_MAX;
+use crate::cx::pending::Pending;
+use crate::view::render::RequestId;
+use crate::view::shown::{Contact, LocalViews};
+use crate::wire::rpc::{Reply, RpcError};
+use crate::wire::subscription::{Delivery, LEASE, Lookup, MISSED_MAX, Updates, ViewId};
 
 /// The views of a client agent, and the lookups that wait for them.
 #[derive(Debug, Default)]

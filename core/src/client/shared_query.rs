@@ -13,8 +13,9 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
 use crate::cx::Cx;
-use crate::pending::{Pending, RequestId};
-use crate::rpc::{Forward, Recipient, Request};
+use crate::cx::pending::Pending;
+use crate::view::render::RequestId;
+use crate::wire::rpc::{Forward, Recipient, Request};
 
 /// The blocking queries that a client agent forwards.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use tribune_base::id::Index;
 use tribune_state::excerpt::{Excerpt, Subject, Update};
 
 use super::amendment::{Amended, Amendment, Knowledge};
-use super::shown::{LocalView, Rendered};
-use crate::subscription::ViewId;
+use crate::view::shown::{LocalView, Rendered};
+use crate::wire::subscription::ViewId;
 
 #[derive(Debug)]
 pub(super) struct SharedRows {

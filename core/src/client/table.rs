@@ -13,10 +13,10 @@ use tribune_base::tree::Tree;
 use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::amendment::Knowledge;
-use super::saved_cache::CacheChange;
 use super::shared_rows::SharedRows;
-use super::shown::{LocalView, Rendered, Shown};
-use crate::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
+use crate::contract::saved_cache::CacheChange;
+use crate::view::shown::{LocalView, Rendered, Shown};
+use crate::wire::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
 
 /// All views of an agent.
 #[derive(Debug, Default)]

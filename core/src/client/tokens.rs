@@ -15,13 +15,14 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
 
 use self::watch::Watch;
-use super::saved_cache::SavedToken;
+use crate::contract::event::Event;
+use crate::contract::reply::Restart;
+use crate::contract::saved_cache::SavedToken;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::pending::{Pending, RequestId};
-use crate::reply::Restart;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Forward, Recipient, Request};
+use crate::cx::calls::{Origin, Question, Target};
+use crate::cx::pending::Pending;
+use crate::view::render::RequestId;
+use crate::wire::rpc::{Call, Forward, KNOWN_MAX, Recipient, Request};
 
 /// The last answers of the servers. An unknown token is not remembered, so a new one works at once.
 #[derive(Debug, Default)]
@@ -48,15 +49,6 @@ struct Known {
     version: u64,
     /// An estimate of the memory for its permissions, in bytes.
     len: usize,
-}
-
-/// A question to the servers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Question {
-    /// `None`: no request waits for the answer.
-    pub(crate) client: Option<RequestId>,
-    token: Option<Digest>,
-    asked: Instant,
 }
 
 impl Tokens {
@@ -242,8 +234,6 @@ const FALLBACK_AFTER: Duration = Duration::from_secs(2);
 
 /// The same if no server has answered its last call. One that is back can still refuse a deleted token.
 const FALLBACK_IF_CUT_OFF: Duration = Duration::from_millis(200);
-
-pub(crate) const KNOWN_MAX: usize = 4_096;
 
 /// The rules of all tokens may take a quarter of the quota that a server would have here, or at least this.
 const LEN_MIN: usize = 4 << 20;

@@ -8,8 +8,8 @@
 use std::cell::{Cell, LazyCell};
 
 use tribune_acl::{Caller, Resource, Visibility};
-use tribune_api::acl::internal::TokenRules;
-use tribune_api::acl::{self, Prepared, Target, internal};
+use tribune_api::acl::internal::{self, TokenRules};
+use tribune_api::acl::{self, Prepared, Target};
 use tribune_api::agent::AgentCall;
 use tribune_api::endpoint::{self, Route};
 use tribune_api::error::Error;
@@ -24,11 +24,11 @@ use tribune_state::acl::{ANONYMOUS, Kind};
 use tribune_state::{Command, Snapshot, txn};
 
 use super::{Arrival, Step, forward};
-use crate::call::Call;
-use crate::render::Answers;
-use crate::reply::Restart;
-use crate::rpc::{self, Group, Peer, Recipient};
-use crate::tracking::Tracking;
+use crate::contract::call::Call;
+use crate::contract::reply::Restart;
+use crate::view::render::Answers;
+use crate::wire::rpc::{self, Group, Peer, Recipient};
+use crate::wire::tracking::Tracking;
 
 /// What the attempts of one request have found out. Its [`Exchange`](super::Exchange) keeps it until the response.
 #[derive(Clone, Debug, Default)]

@@ -26,12 +26,11 @@ use tribune_state::acl::ANONYMOUS_SECRET;
 use tribune_state::excerpt::Excerpt;
 
 pub use self::exchange::{Action, Exchange, Resolution};
-use crate::call::Call;
-pub use crate::client::fallback::dns::AnswerKey;
-use crate::client::shown::{Found, Terms};
-use crate::rpc::{Forward, Recipient, Request};
-use crate::subscription::{LEASE, LocalView, Lookup};
+use crate::contract::call::Call;
 use crate::view::View;
+use crate::view::shown::{Found, LocalView, Terms};
+use crate::wire::rpc::{Forward, Recipient, Request};
+use crate::wire::subscription::{LEASE, Lookup};
 
 /// What an agent knows about a question besides its packet.
 #[derive(Clone, Debug)]

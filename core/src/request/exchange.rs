@@ -27,14 +27,14 @@ use tribune_state::catalog::Name;
 
 use self::cached::Cached;
 use super::{Arrival, Attempt, Step};
-use crate::admission::{Allowance, Claim, CostKey, QUEUE_TIMEOUT};
-use crate::call::Call;
-use crate::fallback::Verdict;
-use crate::render::{Answer, Answers};
-use crate::reply::Reply;
-use crate::rpc::{self, Forward, Recipient};
-use crate::tracking::{Tracking, WriteOrder};
+use crate::contract::call::Call;
+use crate::contract::reply::Reply;
+use crate::request::admission::{Allowance, Claim, CostKey, QUEUE_TIMEOUT};
+use crate::request::fallback::Verdict;
 use crate::view::View;
+use crate::view::render::{Answer, Answers};
+use crate::wire::rpc::{self, Forward, Recipient};
+use crate::wire::tracking::{Tracking, WriteOrder};
 
 /// One request in progress. Execute its [actions](Self::poll) in their order, until [`Action::Respond`]. To cancel the
 /// request, drop it together with its reservations and its task.
@@ -111,12 +111,12 @@ pub enum Action {
     Reserve { claim: Claim, timeout: Option<Duration> },
     /// Return all reservations, except those for [bodies](tribune_api::memory::Purpose::Bodies).
     ReleaseMemory,
-    /// Call [`Exchange::evaluate`]. With a `cost`, do so in its [turn](crate::admission::FairQueue::enqueue). It `is_new` unless
+    /// Call [`Exchange::evaluate`]. With a `cost`, do so in its [turn](crate::request::admission::FairQueue::enqueue). It `is_new` unless
     /// it has waited for memory.
     Evaluate { cost: Option<CostKey>, is_new: bool },
     /// Execute the task, and call [`Exchange::on_reply`].
     Execute(Box<Task>),
-    /// [Count](crate::admission::Budget::hold) the first piece of the answer, and call [`Exchange::on_held`].
+    /// [Count](crate::request::admission::Budget::hold) the first piece of the answer, and call [`Exchange::on_held`].
     Hold { answer: Answer, rank: Option<Rank> },
     /// Only the permissive mode permits the request. Report this text as [`Input::Tolerated`](crate::Input::Tolerated).
     Tolerate(String),

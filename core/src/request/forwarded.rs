@@ -5,7 +5,7 @@ use tribune_api::error::Outcome;
 use tribune_api::http::Response;
 use tribune_base::time::Duration;
 
-use crate::rpc::Request;
+use crate::wire::rpc::Request;
 
 /// What follows from the kind of a forwarded request.
 #[derive(Clone, Copy, Debug)]

@@ -1,4 +1,4 @@
-//! Reads that a client agent answers from its [local views](crate::subscription).
+//! Reads that a client agent answers from its [local views](crate::wire::subscription).
 
 use tribune_acl::Visibility;
 use tribune_api::cached::ViewTerms;
@@ -8,12 +8,12 @@ use tribune_api::plan::{Consistency, Read};
 use tribune_base::time::Duration;
 
 use super::{Arrival, Attempt, Step, forward};
-use crate::call::Call;
-use crate::client::shown::{Found, Terms};
-use crate::render::{self, Answer, Answers};
-use crate::rpc::{self, Recipient};
-use crate::subscription::{LocalView, LocalViews, Lookup};
+use crate::contract::call::Call;
 use crate::view::View;
+use crate::view::render::{self, Answer, Answers};
+use crate::view::shown::{Found, LocalView, LocalViews, Terms};
+use crate::wire::rpc::{self, Recipient};
+use crate::wire::subscription::Lookup;
 
 impl<A: Answers> Arrival<'_, A> {
     /// Takes the first step of a read at a client agent. `None`: the request is forwarded as it is.

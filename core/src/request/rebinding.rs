@@ -8,8 +8,8 @@ use tribune_api::http::Request;
 use tribune_base::time::Instant;
 use tribune_state::acl::ANONYMOUS_SECRET;
 
-use crate::call::Call;
-use crate::reply::{Reply, Restart};
+use crate::contract::call::Call;
+use crate::contract::reply::{Reply, Restart};
 use crate::view::View;
 
 /// What an agent permits to a request under a foreign name.

@@ -12,8 +12,8 @@ use tribune_state::catalog::{Deregistration, Registration};
 use tribune_state::{Command, Service, Store, kv};
 
 use super::*;
-use crate::render::{RenderJob, Rendered, Uncached};
 use crate::view::Freshness;
+use crate::view::render::{RenderJob, Rendered, Uncached};
 
 /// The view of an agent `n1` in `dc1`. If it is a server, it is the leader.
 fn view(is_server: bool) -> View {

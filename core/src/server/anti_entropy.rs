@@ -5,10 +5,10 @@ use tribune_local::SyncFailed;
 use tribune_state::Registration;
 
 use super::Server;
+use crate::common::local::{LocalSync, SyncRequest};
 use crate::cx::Cx;
-use crate::local::{LocalSync, SyncRequest};
-use crate::rpc::RpcError;
-use crate::rpc::directory::LAG_MAX;
+use crate::cx::directory::LAG_MAX;
+use crate::wire::rpc::RpcError;
 
 impl Server {
     /// Executes a request of this agent's services and checks.

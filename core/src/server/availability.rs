@@ -6,9 +6,10 @@ use std::str::FromStr;
 use tribune_base::time::{Duration, Instant, WallTime};
 
 use super::consensus::Consensus;
+use crate::common::files::{Files, text};
+use crate::common::local::LocalSync;
 use crate::cx::Cx;
-use crate::identity::files::{Damaged, Files, parse, text, words};
-use crate::local::LocalSync;
+use crate::wire::split_tags::{Damaged, parse, words};
 
 /// The periods in which this server has had a leader, since its last long outage.
 #[derive(Debug)]

@@ -26,7 +26,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minicbor::{Decode, Encode};
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, ServerId};
@@ -35,64 +34,11 @@ use tribune_gossip::Status;
 use tribune_raft::{Configuration, HardState};
 
 use super::consensus::Consensus;
+use crate::common::membership::Membership;
+use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::membership::{Membership, ServerTags};
-use crate::message::ServerMessage;
-
-/// A message of the bootstrap protocol.
-#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
-pub enum BootstrapMessage {
-    /// Proposes to bootstrap a cluster of these servers.
-    #[n(1)]
-    Propose {
-        /// Never used for another proposal.
-        #[n(0)]
-        round: u64,
-        /// The first voters, in the order of their ids.
-        #[n(1)]
-        servers: Vec<ServerAddress>,
-    },
-    /// The sender promises itself to the proposed group.
-    #[n(2)]
-    Agree {
-        /// The proposal.
-        #[n(0)]
-        round: u64,
-    },
-    /// All members of the group have agreed.
-    #[n(3)]
-    Begin {
-        /// The proposal.
-        #[n(0)]
-        round: u64,
-    },
-    /// The sender has not bootstrapped a cluster with this proposal and never will.
-    #[n(4)]
-    Withdraw {
-        /// The proposal.
-        #[n(0)]
-        round: u64,
-    },
-    /// The leader accepts a server that has no log, or only one from before a recovery.
-    #[n(5)]
-    Admit {
-        /// The ids that the cluster has had. The last one is in force.
-        #[n(0)]
-        clusters: Vec<ClusterId>,
-    },
-}
-
-/// A server and where it listens.
-#[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
-pub struct ServerAddress {
-    /// The server.
-    #[n(0)]
-    pub id: ServerId,
-    /// `ip:port`
-    #[n(1)]
-    pub address: String,
-}
+use crate::wire::message::{BootstrapMessage, ServerAddress, ServerMessage};
+use crate::wire::server_tags::ServerTags;
 
 /// This server's state in the protocol. It is in memory only: a restarted server has promised nothing.
 #[derive(Debug, Default)]

@@ -17,78 +17,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minicbor::{Decode, Encode};
 use tribune_api::diagnosis::{Finding, Severity, list};
 use tribune_base::bug;
-use tribune_base::id::{ClusterId, Index, ServerId, Term};
+use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::{Duration, Instant};
 use tribune_state::Snapshot;
 
 use super::consensus::Consensus;
 use super::halt::Reason;
 use super::replica::Replica;
+use crate::common::files::{Files, text};
+use crate::common::local::LocalSync;
+use crate::contract::output::{HashJob, Output, StateHash};
 use crate::cx::Cx;
-use crate::identity::files::{Files, text};
-use crate::local::LocalSync;
-use crate::output::Output;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, IncomingId, Reply, RpcError};
-
-/// A leader's question for the hash of a state, or its verdict on the answer.
-#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
-pub struct HashRequest {
-    #[n(0)]
-    cluster: ClusterId,
-    #[n(1)]
-    term: Term,
-    /// Another server may have got its address.
-    #[n(2)]
-    to: ServerId,
-    #[n(3)]
-    index: Index,
-    /// The server that has given this answer has to halt.
-    #[n(4)]
-    refuted: Option<HashReply>,
-    /// `Some(true)`: the copy has had the right hash at `index`. Only servers that have reported a copy get this.
-    #[n(5)]
-    confirms: Option<bool>,
-}
-
-/// The answer of a server.
-#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
-pub struct HashReply {
-    /// The last entry that it had applied.
-    #[n(0)]
-    applied: Index,
-    /// `None`: the question has come too late.
-    #[n(1)]
-    hash: Option<u64>,
-    /// `Some(true)`: the state is a copy.
-    #[n(2)]
-    is_copy: Option<bool>,
-}
-
-/// A state that the shell hashes on another thread.
-#[derive(Debug)]
-pub struct HashJob {
-    index: Index,
-    state: Snapshot,
-}
-
-/// The result of a [`HashJob`].
-#[derive(Debug)]
-pub struct StateHash(HashReply);
-
-impl HashJob {
-    /// O(size).
-    pub fn run(self) -> StateHash {
-        StateHash(HashReply {
-            applied: self.index,
-            hash: Some(self.state.to_backup().digest()),
-            is_copy: None,
-        })
-    }
-}
+use crate::cx::calls::{Origin, Target};
+use crate::wire::message::{HashReply, HashRequest};
+use crate::wire::rpc::{Call, IncomingId, Reply, RpcError};
 
 /// This server's part in the comparisons.
 #[derive(Debug, Default)]

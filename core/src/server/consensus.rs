@@ -13,12 +13,13 @@ use tribune_state::entry::Envelope;
 use tribune_state::receipt::Mark;
 use tribune_state::{Permit, Refusal};
 
+use crate::contract::event::Event;
+use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::membership::ServerTags;
-use crate::output::Output;
-use crate::pending::{Pending, RequestId, ServerRequest};
+use crate::cx::pending::{Pending, ServerRequest};
 use crate::view::Freshness;
+use crate::view::render::RequestId;
+use crate::wire::server_tags::ServerTags;
 
 /// The Raft node of this server, with the state of its disk, its cluster and its leadership.
 #[derive(Debug)]
@@ -28,7 +29,7 @@ pub(crate) struct Consensus {
     admitted: Option<ClusterId>,
     /// Whether an operator has replaced the servers of the cluster, and the log does not have all of that yet.
     recovering: bool,
-    /// Whether this server has started with a [damaged](crate::shell::LogState::Damaged) log.
+    /// Whether this server has started with a [damaged](crate::contract::start::LogState::Damaged) log.
     had_damaged_log: bool,
     /// Since when the disk has no space for the log.
     disk_full: Option<Instant>,

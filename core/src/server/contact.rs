@@ -19,14 +19,14 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Member, Status};
 
 use super::consensus::Consensus;
+use crate::common::membership::Membership;
+use crate::contract::event::Event;
+use crate::contract::output::Output;
+use crate::contract::security::gossip_changes;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::membership::Membership;
-use crate::output::Output;
-use crate::pool_kind::PoolKind;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, IncomingId, Peer, Reply, Role, RpcError};
-use crate::security::renewal::gossip_changes;
+use crate::cx::calls::{Origin, Target};
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::{Call, IncomingId, Peer, Reply, Role, RpcError};
 
 /// The contact of this server with the others.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use tribune_base::id::Index;
 use tribune_state::kv_history::Command::Rollback;
 use tribune_state::{Command, Entry, Reason, Refusal, Snapshot, kv, source, txn};
 
-use crate::config::KvReplication;
+use crate::contract::config::KvReplication;
 
 /// What the writes of a leader and its replication know of each other.
 #[derive(Debug, Default)]

@@ -14,15 +14,16 @@ use tribune_gossip::Member;
 use tribune_state::Format;
 
 use super::consensus::Consensus;
+use crate::common::membership::Membership;
+use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::membership::server_tags::{
+use crate::cx::directory::KnownServer;
+use crate::wire::server_tags::{
     CONTESTED_TAG, HALTED_TAG, LAGGING_TAG, RECOVERED_AS_TAG, RECOVERIES_TAG, SURVIVED_TAG,
+    ServerTags,
 };
-use crate::membership::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
-use crate::membership::{Membership, ServerTags};
-use crate::rpc::directory::KnownServer;
-use crate::setting_tags;
+use crate::wire::setting_tags;
+use crate::wire::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
 
 /// How a server finds the others, and what it announces to them.
 #[derive(Debug)]

@@ -9,11 +9,12 @@ use tribune_base::time::{Duration, Instant};
 
 use super::consensus::Consensus;
 use super::replica::Replica;
+use crate::contract::reply::Reply;
 use crate::cx::Cx;
-use crate::pending::{Pending, RequestId};
-use crate::reply::Reply;
-use crate::rpc::Request;
-use crate::rpc::calls::Origin;
+use crate::cx::calls::Origin;
+use crate::cx::pending::Pending;
+use crate::view::render::RequestId;
+use crate::wire::rpc::Request;
 
 /// The other datacenters for a read, if it is a query that finds nothing here.
 pub(super) fn of_read(cx: &Cx, replica: &Replica, read: &Read) -> Option<Box<Failover>> {

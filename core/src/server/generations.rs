@@ -17,11 +17,11 @@ use tribune_base::id::{ClusterId, Index, ServerId};
 
 use super::consensus::Consensus;
 use super::halt::Reason;
+use crate::common::files::{Files, text};
+use crate::common::local::LocalSync;
 use crate::cx::Cx;
-use crate::identity::files::{Damaged, Files, parse, text, words};
-use crate::local::LocalSync;
-use crate::membership::ServerTags;
-use crate::membership::server_tags::Halt;
+use crate::wire::server_tags::{Halt, ServerTags};
+use crate::wire::split_tags::{Damaged, parse, words};
 
 /// What this server remembers of recoveries.
 #[derive(Debug)]

@@ -13,11 +13,12 @@ use tribune_base::id::{ClusterId, Index, LogId, Term};
 
 use super::consensus::Consensus;
 use super::generations::entries_beyond_recovery;
+use crate::common::files::{Files, text};
+use crate::common::local::LocalSync;
+use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::identity::files::{Damaged, Files, parse, text, words};
-use crate::local::LocalSync;
-use crate::membership::server_tags::ABANDONED;
+use crate::wire::server_tags::ABANDONED;
+use crate::wire::split_tags::{Damaged, parse, words};
 
 /// Whether this server has halted, and what its files say.
 #[derive(Debug)]

@@ -4,15 +4,16 @@ use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 
 use super::Server;
-use super::comparison::{HashJob, HashRequest, StateHash};
 use super::generations::Verdict;
 use super::halt::Reason;
+use crate::common::incarnation::is_configured;
+use crate::common::local::LocalSync;
+use crate::common::membership::Membership;
+use crate::contract::output::{HashJob, StateHash};
 use crate::cx::Cx;
-use crate::identity::incarnation::{Incarnation, Lineage, is_configured};
-use crate::identity::recovery_check::RaftStatus;
-use crate::local::LocalSync;
-use crate::membership::Membership;
-use crate::rpc::{IncomingId, Reply, RpcError};
+use crate::wire::identity::{Incarnation, Lineage, RaftStatus};
+use crate::wire::message::HashRequest;
+use crate::wire::rpc::{IncomingId, Reply, RpcError};
 
 impl Server {
     /// The incarnation of this process. `at_start`: without the entries that it has got since.

@@ -22,12 +22,13 @@ use tribune_state::{ChangedTopic, Entry, Topic};
 use super::consensus::Consensus;
 use super::replica::Replica;
 use super::write::Writes;
+use crate::contract::reply::Reply;
 use crate::cx::Cx;
-use crate::pending::{Pending, RequestId};
-use crate::rechecks::Rechecks;
-use crate::reply::Reply;
-use crate::rpc::incoming::CommandResult;
-use crate::rpc::{Committed, Proposal, RpcError};
+use crate::cx::pending::Pending;
+use crate::cx::rechecks::Rechecks;
+use crate::server::incoming::CommandResult;
+use crate::view::render::RequestId;
+use crate::wire::rpc::{Committed, Proposal, RpcError};
 
 /// The requests for locks that this server has taken, until they are granted or withdrawn.
 #[derive(Debug, Default)]

@@ -8,22 +8,22 @@ use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
 use tribune_gossip::{Change, Member, MemberEvent, Status};
 
-use super::Server;
 use super::discovery::{self, Condition, Discovery};
 use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
-use super::{moves, primaries};
-use crate::cx::Cx;
-use crate::event::Event;
-use crate::identity::generation::{
+use super::{Server, moves, primaries};
+use crate::common::generation::{
     contested_recovery, incomplete_recovery, read_only_side, separate_recoveries,
 };
-use crate::local::LocalSync;
-use crate::membership::claims::needs_confirmation;
-use crate::membership::{Membership, ServerTags};
-use crate::pool_kind::PoolKind;
-use crate::problems::TokenStatus;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, ServerIdentity};
+use crate::common::local::LocalSync;
+use crate::common::membership::Membership;
+use crate::common::membership::claims::needs_confirmation;
+use crate::common::problems::TokenStatus;
+use crate::contract::event::Event;
+use crate::cx::Cx;
+use crate::cx::calls::{Origin, Target};
+use crate::wire::pool_kind::PoolKind;
+use crate::wire::rpc::{Call, ServerIdentity};
+use crate::wire::server_tags::ServerTags;
 
 impl Server {
     /// Announces in the member tags what has changed about this server.

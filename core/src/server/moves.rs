@@ -2,7 +2,7 @@
 //!
 //! Gossip grants an id or a name to any process while the holder is silent. That may be an old machine. So a voter
 //! gets Raft messages at another address only after it has shown that its disk is not older than its last move, as
-//! [`identity`](crate::identity) explains. And a server that the log has replaced does not get its name back.
+//! [`identity`](crate::wire::identity) explains. And a server that the log has replaced does not get its name back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use tribune_gossip::Member;
 use tribune_raft as raft;
 use tribune_state::{Node, Snapshot};
 
+use crate::common::copies::introduce;
 use crate::cx::Cx;
-use crate::identity::copies::introduce;
-use crate::identity::incarnation::Lineage;
-use crate::membership::ServerTags;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Reply, RpcError};
+use crate::cx::calls::{Origin, Target};
+use crate::wire::identity::Lineage;
+use crate::wire::rpc::{Call, Reply, RpcError};
+use crate::wire::server_tags::ServerTags;
 
 /// The moves of other servers that this one has not accepted.
 #[derive(Debug, Default)]

@@ -20,14 +20,15 @@ use tribune_raft::{Change, ChangeError, ReadId, Role};
 use super::Server;
 use super::consensus::Consensus;
 use super::leadership::{Leadership, ServerObservation};
-use crate::config::Encryption;
+use crate::common::membership::Membership;
+use crate::contract::config::Encryption;
+use crate::contract::reply::Reply;
 use crate::cx::Cx;
-use crate::membership::Membership;
-use crate::pending::{Pending, PendingOperatorCall, Proposer, RequestId, ServerRequest};
-use crate::reply::Reply;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::directory::KnownServer;
-use crate::rpc::{self, Call, Forward, Group, Peer, Recipient, Request, RpcError};
+use crate::cx::calls::{Origin, Target};
+use crate::cx::directory::KnownServer;
+use crate::cx::pending::{Pending, PendingOperatorCall, Proposer, ServerRequest};
+use crate::view::render::RequestId;
+use crate::wire::rpc::{self, Call, Forward, Group, Peer, Recipient, Request, RpcError};
 
 impl Server {
     /// Executes a call of an operator here, or forwards it to the leader.

@@ -10,9 +10,9 @@ use tribune_api::diagnosis::{self, Finding, Severity};
 use tribune_gossip::Status;
 use tribune_state::Snapshot;
 
+use crate::common::membership::Membership;
 use crate::cx::Cx;
-use crate::membership::Membership;
-use crate::pool_kind::PoolKind;
+use crate::wire::pool_kind::PoolKind;
 
 /// What this server has announced.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! The server's side of [subscriptions](crate::subscription): when each poll gets its delivery.
+//! The server's side of [subscriptions](crate::wire::subscription): when each poll gets its delivery.
 //!
 //! Polls are answered in short rounds, and each round earns a pause for its work. So neither a change that 10,000
 //! agents wait for, nor the return of all agents at once, delays a heartbeat.
@@ -20,11 +20,11 @@ use self::feeds::Feeds;
 use self::subscriber::{News, Views};
 use super::consensus::Consensus;
 use super::replica::Replica;
+use crate::contract::event::Event;
+use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::output::Output;
-use crate::rpc::{CallId, IncomingId, Reply, RpcError};
-use crate::subscription::{Delivery, HOLD, MISSED_MAX, Poll, Updates, VIEWS_MAX};
+use crate::wire::rpc::{CallId, IncomingId, Reply, RpcError};
+use crate::wire::subscription::{Delivery, HOLD, MISSED_MAX, Poll, Updates, VIEWS_MAX};
 
 /// The agents that subscribe at this server.
 #[derive(Debug, Default)]

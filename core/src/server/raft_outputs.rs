@@ -12,15 +12,16 @@ use super::consensus::LeaderClock;
 use super::leadership::Leadership;
 use super::replica::Replica;
 use super::{Server, planted};
+use crate::common::local::LocalSync;
+use crate::common::membership::Membership;
+use crate::contract::event::Event;
+use crate::contract::output::Output;
+use crate::contract::reply::Reply;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::local::LocalSync;
-use crate::membership::Membership;
-use crate::message::ServerMessage;
-use crate::output::Output;
-use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
-use crate::reply::Reply;
-use crate::rpc::{Committed, RpcError};
+use crate::cx::pending::{Pending, Proposer, ServerRequest};
+use crate::view::render::RequestId;
+use crate::wire::message::ServerMessage;
+use crate::wire::rpc::{Committed, RpcError};
 
 impl Server {
     /// The next output of Raft.

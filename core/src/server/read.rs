@@ -19,12 +19,12 @@ use self::pace::Pace;
 use super::consensus::Consensus;
 use super::failover;
 use super::replica::Replica;
-use crate::config::Config;
+use crate::contract::config::Config;
+use crate::contract::output::Output;
+use crate::contract::reply::Restart;
+use crate::cx::pending::{Pending, PendingRead, ServerRequest};
 use crate::cx::{Cx, TRAVEL_MAX};
-use crate::output::Output;
-use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
-use crate::render::RenderJob;
-use crate::reply::Restart;
+use crate::view::render::{RenderJob, RequestId};
 
 /// The clients that wait for a change of the state.
 #[derive(Debug)]

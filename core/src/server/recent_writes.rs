@@ -1,4 +1,4 @@
-//! The leader's part in the [order of writes](crate::tracking#the-order-of-writes): it refuses a delayed write if its log has
+//! The leader's part in the [order of writes](crate::wire::tracking#the-order-of-writes): it refuses a delayed write if its log has
 //! a later one for the same object.
 //!
 //! Two writes of one agent are compared by their numbers. For a write of another agent, the leader knows the latest time at
@@ -22,7 +22,7 @@ use tribune_state::entry::Envelope;
 use tribune_state::receipt::{Arrival, Mark};
 
 use self::objects::{Object, Role};
-use crate::tracking::{TRANSIT_MAX, agent_of, time_of};
+use crate::wire::tracking::{TRANSIT_MAX, agent_of, time_of};
 
 /// The last write of each object in the entries after `base`, up to `last`.
 #[derive(Debug, Default)]

@@ -7,16 +7,16 @@ use tribune_api::limits::Limit;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
 use tribune_base::secret::Digest;
-use tribune_state::catalog::{Row, RowName};
+use tribune_state::catalog::{self, Row, RowName};
 use tribune_state::entry::Envelope;
 use tribune_state::receipt::Fate;
 use tribune_state::{
-    Applied, Check, Command, Entry, Permit, Registration, Service, Snapshot, Store, acl, catalog,
+    Applied, Check, Command, Entry, Permit, Registration, Service, Snapshot, Store, acl,
 };
 
+use crate::contract::security::rotated_token;
 use crate::cx::Cx;
-use crate::rpc::{RpcError, SyncCaller};
-use crate::security::derived::rotated_token;
+use crate::wire::rpc::{RpcError, SyncCaller};
 
 /// The state after the applied log entries.
 #[derive(Debug)]

@@ -31,14 +31,13 @@ use tribune_state::{Command, Entry, Refusal};
 use super::availability::Availability;
 use super::consensus::Consensus;
 use super::generations::{peers, related};
+use crate::common::files::{Files, text};
+use crate::common::local::LocalSync;
 use crate::cx::Cx;
-use crate::identity::files::{Damaged, Files, parse, text};
-use crate::local::LocalSync;
-use crate::membership::ServerTags;
-use crate::membership::server_tags::Halt;
-use crate::membership::split_tags::{Recovery, Stance, Stances};
-use crate::rpc::directory::KnownServer;
-use crate::rpc::{Committed, Proposal, RpcError};
+use crate::cx::directory::KnownServer;
+use crate::wire::rpc::{Committed, Proposal, RpcError};
+use crate::wire::server_tags::{Halt, ServerTags};
+use crate::wire::split_tags::{Damaged, Recovery, Stance, Stances, parse};
 
 /// What this server knows about its side.
 #[derive(Debug)]

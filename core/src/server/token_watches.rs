@@ -10,14 +10,13 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::Snapshot;
 
-use crate::client::tokens::KNOWN_MAX;
+use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::output::Output;
-use crate::rpc::directory::LAG_MAX;
-use crate::rpc::{IncomingId, Reply, RpcError};
-use crate::subscription::HOLD;
+use crate::cx::directory::LAG_MAX;
+use crate::wire::rpc::{IncomingId, KNOWN_MAX, Reply, RpcError};
+use crate::wire::subscription::HOLD;
 
-/// The calls [`WatchTokens`](crate::rpc::Call::WatchTokens) that wait at this server.
+/// The calls [`WatchTokens`](crate::wire::rpc::Call::WatchTokens) that wait at this server.
 #[derive(Debug, Default)]
 pub(super) struct TokenWatches {
     /// By their connections.

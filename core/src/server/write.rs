@@ -26,15 +26,16 @@ use super::copies::ReplicatedKeys;
 use super::intentions;
 use super::recent_writes::RecentWrites;
 use super::replica::Replica;
+use crate::common::local::LocalSync;
+use crate::contract::event::Event;
+use crate::contract::output::Output;
+use crate::contract::reply::{Reply, Restart};
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::local::LocalSync;
-use crate::output::Output;
-use crate::pending::{Pending, PendingWrite, Proposer, RequestId, ServerRequest};
-use crate::reply::{Reply, Restart};
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::incoming::{CommandResult, IncomingProposals};
-use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCaller};
+use crate::cx::calls::{Origin, Target};
+use crate::cx::pending::{Pending, PendingWrite, Proposer, ServerRequest};
+use crate::server::incoming::{CommandResult, IncomingProposals};
+use crate::view::render::RequestId;
+use crate::wire::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCaller};
 
 /// The log entries without a result, by where they are.
 #[derive(Debug, Default)]

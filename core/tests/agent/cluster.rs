@@ -9,7 +9,7 @@ use tribune_api::plan::Consistency;
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
 use tribune_core::ServerMessage;
-use tribune_core::bootstrap::BootstrapMessage;
+use tribune_core::message::BootstrapMessage;
 use tribune_core::rpc::Call;
 
 use crate::world::{self, Sent, World, kv_get, kv_set, secs, value_of};

@@ -8,7 +8,7 @@ use tribune_api::agent::AgentCall;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_core::PoolKind::{Lan, Wan};
 use tribune_core::rpc::Call;
-use tribune_core::security::TlsStatus;
+use tribune_core::view::TlsStatus;
 use tribune_gossip::message::{Message, SuspectMessage};
 use tribune_gossip::{Member, Tags};
 use tribune_state::{Command, Registration};

@@ -3,7 +3,7 @@
 use tribune_api::plan::Consistency;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::Duration;
-use tribune_core::security::TlsStatus;
+use tribune_core::view::TlsStatus;
 use tribune_core::{Agent, PoolKind, ServerMessage};
 use tribune_raft::{Change, Entry, Message, Payload};
 

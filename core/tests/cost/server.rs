@@ -11,7 +11,7 @@ use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::request::{Exchange, IncomingRequest, Requester};
-use tribune_core::shell::{LogState, Start};
+use tribune_core::start::{LogState, Start};
 use tribune_core::{
     Agent, Answer, Call, Input, Output, Rendered, Reply, RequestId, Restored, Step, Uncached,
     WriteOrder,

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 use tribune_base::cbor;
 use tribune_base::id::LogId;
-use tribune_core::comparison::{HashJob, StateHash};
+use tribune_core::output::{HashJob, StateHash};
 use tribune_local::PersistedFile;
 use tribune_raft::SnapshotMeta;
 use tribune_state::{Snapshot, Store};

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use tribune_base::time::Duration;
 use tribune_core::saved_cache::{self, CacheJob};
-use tribune_core::shell::{RestoredAnswers, ShellInput};
+use tribune_core::start::{RestoredAnswers, ShellInput};
 
 use super::{Checks, Driver, Storage};
 use crate::disk::wal::Wal;

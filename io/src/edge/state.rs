@@ -11,7 +11,7 @@ use tribune_api::http::Response;
 use tribune_api::traffic::Traffic;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::admission::{HeldLists, SpareRequests, abandoned_len_max};
-use tribune_core::request::dns::AnswerKey;
+use tribune_core::saved_cache::AnswerKey;
 use tribune_core::saved_cache::{CacheChange, SavedAnswer};
 use tribune_core::{Pieces, View};
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tribune_base::cbor;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
-use tribune_core::bootstrap::BootstrapMessage;
+use tribune_core::message::BootstrapMessage;
 use tribune_core::rpc::{Call, CallId, Channel, Frame, Reply, RpcError};
 use tribune_core::{PoolKind, ServerMessage};
 

@@ -1,8 +1,8 @@
 //! Reads the names and dates of certificates.
 
 use tribune_base::time::WallTime;
-pub use tribune_core::security::enroll::Node;
-use tribune_core::security::enroll::SCHEME;
+pub use tribune_core::background::enroll::Node;
+use tribune_core::background::enroll::SCHEME;
 use x509_parser::extensions::GeneralName;
 
 /// The parts of a certificate that agents use.

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tribune_base::cbor;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
-use tribune_core::security::enroll as decided;
-pub use tribune_core::security::enroll::{EnrollError, Grant, Proof};
+use tribune_core::background::enroll as decided;
+pub use tribune_core::background::enroll::{EnrollError, Grant, Proof};
 use tribune_state::trust::KeyId;
 
 use super::certificate::Node;

@@ -15,7 +15,7 @@ use tribune_base::id::Uuid;
 use tribune_base::json;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
-pub use tribune_core::security::enroll::Subject;
+pub use tribune_core::background::enroll::Subject;
 use tribune_state::trust::KeyId;
 
 use super::trust::key_id;

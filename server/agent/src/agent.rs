@@ -49,7 +49,7 @@ use tracing::{error, info, warn};
 use tribune_api::agent::AgentCall;
 use tribune_base::id::NodeId;
 use tribune_base::time::Instant;
-use tribune_core::shell::{Start, Started};
+use tribune_core::start::{Start, Started};
 use tribune_core::{Agent, Call, PoolKind};
 use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};

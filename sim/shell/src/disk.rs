@@ -9,7 +9,7 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, LogId, Term};
 use tribune_core::Restored;
 use tribune_core::identity::SERVER_DIRECTORY;
-use tribune_core::shell::LogState;
+use tribune_core::start::LogState;
 use tribune_local::PersistedFile;
 use tribune_raft::{Configuration, Entry, HardState, Payload, Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Store;

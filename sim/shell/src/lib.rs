@@ -27,11 +27,12 @@ use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_core::background::recovery;
 use tribune_core::rpc::{self, CallId, IncomingId, RpcError};
-use tribune_core::shell::{Job, ShellInput, Start};
+use tribune_core::start::{Job, ShellInput, Start};
 use tribune_core::{
     Agent, Config, Event, Input, Output, PoolKind, RenderJob, Rendered, Reply, RequestId,
-    ServerMessage, Uncached, recovery,
+    ServerMessage, Uncached,
 };
 use tribune_state::Store;
 

@@ -6,7 +6,8 @@ use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::QuerySource;
 use tribune_base::time::Duration;
-use tribune_core::{Answer, Call, Reply, join, request};
+use tribune_core::background::join;
+use tribune_core::{Answer, Call, Reply, request};
 
 use super::machine::Requester;
 use super::network::Network;

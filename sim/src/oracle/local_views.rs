@@ -11,7 +11,7 @@ use tribune_api::plan::{Context, Query, Selection};
 use tribune_api::{catalog, health, kv};
 use tribune_base::id::Index;
 use tribune_base::secret::Digest;
-use tribune_core::subscription::{LocalView, LocalViews};
+use tribune_core::view::{LocalView, LocalViews};
 use tribune_state::excerpt::Subject;
 use tribune_state::{Snapshot, Status};
 

@@ -50,7 +50,7 @@ use tribune_api::operator::OperatorReply;
 use tribune_api::plan::Query;
 use tribune_base::id::{Index, ServerId, Term, Uuid};
 use tribune_base::time::Instant;
-use tribune_core::subscription::LocalViews;
+use tribune_core::view::LocalViews;
 use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
 use tribune_shell::Disk;

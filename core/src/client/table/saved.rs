@@ -14,8 +14,8 @@ use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::{Class, Entry, Table};
 use crate::client::amendment::Knowledge;
-use crate::client::saved_cache::{CacheChange, CacheScope, SavedSubject, SavedView};
-use crate::subscription::{Changed, ViewId};
+use crate::contract::saved_cache::{CacheChange, CacheScope, SavedSubject, SavedView};
+use crate::wire::subscription::{Changed, ViewId};
 
 impl Entry {
     pub(super) const fn lacks_secret(&self) -> bool {

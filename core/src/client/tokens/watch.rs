@@ -11,13 +11,13 @@ use tribune_base::bug;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 
-use super::{KNOWN_MAX, Question, Tokens};
+use super::Tokens;
+use crate::common::problems::{self, TokenStatus};
+use crate::contract::reply::Restart;
 use crate::cx::Cx;
-use crate::problems::{self, TokenStatus};
-use crate::reply::Restart;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Reply, Request, RpcError};
-use crate::subscription::HOLD;
+use crate::cx::calls::{Origin, Question, Target};
+use crate::wire::rpc::{Call, KNOWN_MAX, Reply, Request, RpcError};
+use crate::wire::subscription::HOLD;
 
 /// The calls for which no request waits.
 #[derive(Debug, Default)]

@@ -8,11 +8,11 @@ use tribune_api::repeated;
 use tribune_base::time::Instant;
 
 use super::Attempt;
-use crate::call::Call;
-use crate::render::Answer;
-use crate::reply::Reply;
-use crate::rpc::Recipient;
+use crate::contract::call::Call;
+use crate::contract::reply::Reply;
 use crate::view::View;
+use crate::view::render::Answer;
+use crate::wire::rpc::Recipient;
 
 /// One question in progress. Each input returns the next action.
 #[derive(Debug)]

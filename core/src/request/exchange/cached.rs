@@ -8,11 +8,11 @@ use tribune_api::repeated::{OwnHealth, OwnRows};
 use tribune_base::time::Instant;
 
 use super::{Action, AgentSnapshot, Exchange, Source, Task};
-use crate::admission::{Claim, QUEUE_TIMEOUT};
-use crate::fallback::{CachedRead, Served, Store, StoreLookup, Verdict};
-use crate::render::Answer;
-use crate::reply::Reply;
+use crate::contract::reply::Reply;
 use crate::request::Step;
+use crate::request::admission::{Claim, QUEUE_TIMEOUT};
+use crate::request::fallback::{CachedRead, Served, Store, StoreLookup, Verdict};
+use crate::view::render::Answer;
 
 #[derive(Debug)]
 pub(super) struct Cached {

@@ -20,12 +20,11 @@ use tribune_state::{Entry, Snapshot};
 use super::LeaderContext;
 use super::settings::Voters;
 use super::source::{Effect, Source};
-use crate::config::CLOSED;
+use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::rpc::Request;
-use crate::rpc::calls::Origin;
-use crate::setting_tags::{ENFORCING, Setting};
+use crate::cx::calls::Origin;
+use crate::wire::rpc::Request;
+use crate::wire::setting_tags::{CLOSED, ENFORCING, Setting};
 
 /// The state of these duties.
 #[derive(Debug, Default)]

@@ -30,10 +30,10 @@ use tribune_state::{
 };
 
 use super::{LeaderContext, orphans};
-use crate::config::{Config, SEGMENT_META};
-use crate::membership::ServerTags;
-use crate::server::AGENT_FAILED;
+use crate::contract::config::{Config, SEGMENT_META};
 use crate::server::moves::successor;
+use crate::wire::server_tags::ServerTags;
+use crate::wire::subscription::AGENT_FAILED;
 
 /// What the leader remembers for its comparisons.
 #[derive(Debug, Default)]

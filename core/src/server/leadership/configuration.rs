@@ -12,12 +12,11 @@ use tribune_state::Snapshot;
 
 use super::LeaderContext;
 use crate::cx::Cx;
-use crate::identity::Meeting;
-use crate::message::ServerMessage;
-use crate::rpc::calls::{Checkup, Origin, Target};
-use crate::rpc::{Call, ServerIdentity};
-use crate::server::bootstrap::BootstrapMessage;
+use crate::cx::calls::{Checkup, Origin, Target};
 use crate::server::moves::successor;
+use crate::wire::identity::Meeting;
+use crate::wire::message::{BootstrapMessage, ServerMessage};
+use crate::wire::rpc::{Call, ServerIdentity};
 
 /// What the leader remembers for its changes of the Raft configuration.
 #[derive(Debug)]

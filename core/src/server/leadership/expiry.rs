@@ -18,9 +18,10 @@ use tribune_state::session::Command;
 use tribune_state::{Session, Snapshot};
 
 use super::LeaderContext;
-use crate::pending::{Pending, Proposer, RequestId};
-use crate::reply::Reply;
+use crate::contract::reply::Reply;
+use crate::cx::pending::{Pending, Proposer};
 use crate::server::consensus::LeaderClock;
+use crate::view::render::RequestId;
 
 /// The timers of a leader.
 #[derive(Debug)]

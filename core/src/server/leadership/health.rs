@@ -9,9 +9,9 @@ use tribune_local::{CheckOutcome, RunId};
 use tribune_state::mass_failure::Watch;
 
 use super::LeaderContext;
+use crate::contract::event::Event;
+use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::event::Event;
-use crate::output::Output;
 
 #[derive(Debug)]
 pub(super) struct Health {

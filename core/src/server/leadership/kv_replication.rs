@@ -31,10 +31,10 @@ use tribune_state::{Command, Entry, Snapshot, kv};
 use self::mirror::Mirror;
 use super::LeaderContext;
 use super::source::{Effect, Failure, FormerSources, Source};
-use crate::config;
+use crate::contract::config;
 use crate::cx::Cx;
-use crate::rpc::Request;
-use crate::rpc::calls::Origin;
+use crate::cx::calls::Origin;
+use crate::wire::rpc::Request;
 
 /// The replication of all prefixes.
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use tribune_api::diagnosis::{Finding, Severity, list};
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::kv_history::Rule;
-use tribune_state::{Autopilot, Entry, autopilot, history, kv_history, mass_failure, mesh};
+use tribune_state::kv_history::{self, Rule};
+use tribune_state::{Autopilot, Entry, autopilot, history, mass_failure, mesh};
 
 use super::LeaderContext;
 use crate::server::operator::observe_servers;
-use crate::setting_tags::{Setting, SettingTags};
+use crate::wire::setting_tags::{Setting, SettingTags};
 
 /// The duty to store the settings. Those of access control are a part of [`super::AclDuties`].
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::{Subject, Update};
 use tribune_state::{ChangedTopic, Snapshot, WatchId, Watches};
 
-use crate::rechecks::Rechecks;
-use crate::subscription::ViewId;
+use crate::cx::rechecks::Rechecks;
+use crate::wire::subscription::ViewId;
 
 /// A view of a subscriber: the connection of the agent, and the view's number there.
 pub(super) type Reader = (u64, ViewId);

@@ -14,7 +14,7 @@ use tribune_state::excerpt::Subject;
 use super::feeds::{Feeds, Lack};
 use crate::cx::Cx;
 use crate::server::replica::Replica;
-use crate::subscription::{Changed, Grant, NAME_LEN_MAX, VIEWS_MAX, ViewId, Wanted};
+use crate::wire::subscription::{Changed, Grant, NAME_LEN_MAX, VIEWS_MAX, ViewId, Wanted};
 
 /// The views of the agent at one connection.
 #[derive(Debug)]

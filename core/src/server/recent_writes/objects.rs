@@ -3,10 +3,10 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use tribune_base::id::SessionId;
-use tribune_state::catalog::RowName;
+use tribune_state::catalog::{self, RowName};
 use tribune_state::{
-    Command, Entry, Registration, acl, catalog, coordinate, kv, kv_history, mesh, prepared_query,
-    restore, session, txn,
+    Command, Entry, Registration, acl, coordinate, kv, kv_history, mesh, prepared_query, restore,
+    session, txn,
 };
 
 /// Which of two writes an entry is.

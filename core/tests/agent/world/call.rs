@@ -5,7 +5,7 @@ use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Peer, Recipient, RpcError};
-use tribune_core::shell::ShellInput;
+use tribune_core::start::ShellInput;
 
 use super::request::http_request;
 use super::{Sent, World};

@@ -7,7 +7,7 @@ use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::Config;
 use tribune_core::config::{SEGMENT_META, Wan};
-use tribune_core::shell::{LogState, Start};
+use tribune_core::start::{LogState, Start};
 use tribune_raft as raft;
 use tribune_state::Format;
 

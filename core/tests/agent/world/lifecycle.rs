@@ -4,7 +4,7 @@ use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::security::Security;
-use tribune_core::shell::Start;
+use tribune_core::start::Start;
 use tribune_raft as raft;
 use tribune_shell::{Disk, Shell};
 

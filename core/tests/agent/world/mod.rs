@@ -20,7 +20,7 @@ use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, ServerId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::IncomingId;
-use tribune_core::security::TlsStatus;
+use tribune_core::view::TlsStatus;
 use tribune_core::{Agent, RequestId};
 use tribune_raft as raft;
 use tribune_shell::{Disk, Shell, SimTime};

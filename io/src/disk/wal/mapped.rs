@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_core::shell::LogState;
+use tribune_core::start::LogState;
 use tribune_wal::{Cause, Damage, Recovered, SegmentId, Witness};
 
 use super::device::Device;

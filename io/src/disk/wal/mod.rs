@@ -61,7 +61,7 @@ mod writer;
 use std::io;
 
 use tribune_base::id::Index;
-use tribune_core::shell::LogState;
+use tribune_core::start::LogState;
 use tribune_wal::Record;
 
 pub use found::Found;

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::id::Index;
-use tribune_core::shell::LogState;
+use tribune_core::start::LogState;
 
 use super::{Batch, Event, MappedWal, Wal};
 

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tribune_base::id::{Index, ServerId, Term};
-use tribune_core::shell::LogState;
+use tribune_core::start::LogState;
 use tribune_wal::{Entry, HardState, Record, Recovered};
 
 use self::device::{Hook, HookedDevice};

@@ -15,7 +15,8 @@ use tribune_api::dns::{
 };
 use tribune_api::query::QuerySource;
 use tribune_core::View;
-use tribune_core::request::dns::{AnswerKey, Attempt};
+use tribune_core::request::dns::Attempt;
+use tribune_core::saved_cache::AnswerKey;
 
 use super::encode::{Header, Names, Section, Writer};
 

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use tracing::warn;
 use tribune_core::saved_cache::{self, CacheScope};
-use tribune_core::shell::CacheSource;
+use tribune_core::start::CacheSource;
 use tribune_io::storage;
 
 use crate::config::Config;

@@ -1,4 +1,4 @@
-//! The addresses at which to join the gossip pools. [`tribune_core::join`] decides when.
+//! The addresses at which to join the gossip pools. [`tribune_core::background::join`] decides when.
 
 mod search;
 
@@ -8,7 +8,8 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
-use tribune_core::join::{RetryPolicy, Settings, Source};
+use tribune_core::background::join::{RetryPolicy, Settings};
+use tribune_core::call::Source;
 use tribune_io::handle::AgentHandle;
 use tribune_io::join::{Early, Target, stay_joined};
 

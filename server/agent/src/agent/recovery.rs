@@ -1,10 +1,10 @@
-//! Reads `raft/peers.json` for a [recovery](tribune_core::recovery).
+//! Reads `raft/peers.json` for a [recovery](tribune_core::background::recovery).
 
 use std::path::Path;
 
 use tracing::warn;
 use tribune_base::id::NodeId;
-use tribune_core::recovery;
+use tribune_core::background::recovery;
 use tribune_io::driver::PEERS;
 use tribune_raft::Configuration;
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::time::sleep;
 use tracing::warn;
-use tribune_core::join::{STORE_INTERVAL, members_to_store};
+use tribune_core::background::join::{STORE_INTERVAL, members_to_store};
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::handle::AgentHandle;
 use tribune_io::storage;

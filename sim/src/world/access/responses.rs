@@ -8,7 +8,8 @@ use tribune_api::http::Response;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::View;
-use tribune_core::subscription::{LEASE, LocalViews};
+use tribune_core::subscription::LEASE;
+use tribune_core::view::LocalViews;
 use tribune_state::acl::{ANONYMOUS, ANONYMOUS_SECRET};
 
 use super::request::{Action, Change, Request, Token, Verdict, user_at};

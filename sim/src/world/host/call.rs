@@ -7,7 +7,7 @@ use tribune_base::cbor;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Kinship, Reply, RpcError};
-use tribune_core::shell::ShellInput;
+use tribune_core::start::ShellInput;
 
 use super::config::DATACENTERS;
 use super::transport::Traffic;

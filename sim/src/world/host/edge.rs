@@ -4,9 +4,10 @@ use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
+use tribune_core::background::join;
 use tribune_core::request::dns;
 use tribune_core::rpc::{self, Forward, IncomingId};
-use tribune_core::{Answer, Call, Input, PoolKind, Reply, RequestId, WriteOrder, join};
+use tribune_core::{Answer, Call, Input, PoolKind, Reply, RequestId, WriteOrder};
 
 use super::dns::question;
 use super::{Host, World};

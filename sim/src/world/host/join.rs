@@ -8,9 +8,10 @@ use std::net::SocketAddr;
 
 use tribune_api::error::Error;
 use tribune_base::time::Duration;
-use tribune_core::join::{
-    Action, Joiner, RetryPolicy, STORE_INTERVAL, Settings, Source, members_to_store,
+use tribune_core::background::join::{
+    Action, Joiner, RetryPolicy, STORE_INTERVAL, Settings, members_to_store,
 };
+use tribune_core::call::Source;
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_gossip::Status;
 

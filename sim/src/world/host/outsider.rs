@@ -8,10 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use tribune_api::http::Response;
 use tribune_base::id::{ServerId, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::join::Source;
+use tribune_core::call::Source;
 use tribune_core::rpc::{self, Forward, IncomingId, Peer, Reply, RpcError};
-use tribune_core::security::{Security, TlsStatus};
-use tribune_core::shell::{LogState, Start};
+use tribune_core::security::Security;
+use tribune_core::start::{LogState, Start};
+use tribune_core::view::TlsStatus;
 use tribune_core::{
     Agent, Attempt, Config, Input, Output, PoolKind, RequestId, Restored, Step, Uncached,
     WriteOrder,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::shell::ShellInput;
+use tribune_core::start::ShellInput;
 use tribune_core::{Input, RenderJob, View};
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
 use tribune_raft::SnapshotMeta;

@@ -5,7 +5,10 @@ use tribune_state::Store;
 
 use super::mirror::BATCH_MAX;
 use super::*;
-use crate::{Arrival, Attempt, Call, Step, Uncached, View, render};
+use crate::contract::call::Call;
+use crate::request::{Arrival, Attempt, Step};
+use crate::view::View;
+use crate::view::render::{self, Uncached};
 
 /// A prefix of a source, and the keys here.
 struct Setup {

@@ -4,8 +4,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::info;
 use tribune_base::secret::Secret;
-use tribune_core::security::admission::{AdmissionStep, Issuer, Offer};
-use tribune_core::security::enroll::{EnrollError, Enrollment, Grant, Proof};
+use tribune_core::background::admission::{AdmissionStep, Issuer, Offer};
+use tribune_core::background::enroll::{EnrollError, Enrollment, Grant, Proof};
 use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
 

@@ -9,8 +9,8 @@ use tribune_acl::{ClusterKey, ClusterKeys};
 use tribune_base::json;
 use tribune_base::secret::Secret;
 use tribune_core::Encryption;
-use tribune_core::security::derived::Derived;
-use tribune_core::security::keys::{
+use tribune_core::background::derived::Derived;
+use tribune_core::background::keys::{
     CHECK_INTERVAL, CLOCK_INTERVAL, Keeper, KeyTask, Stored, renews_own_certificate,
 };
 use tribune_io::gossip::Guard;

@@ -1,5 +1,5 @@
 //! Asks the servers for certificates: the first one of an agent, and all later ones of a client agent.
-//! [`renewal`](tribune_core::security::renewal) decides when and where.
+//! [`renewal`](tribune_core::background::renewal) decides when and where.
 
 use std::net::SocketAddr;
 
@@ -10,10 +10,11 @@ use tribune_api::acl::AgentToken;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
-use tribune_core::join::Source;
-use tribune_core::security::renewal::{
-    Applicant, Application, ApplicationStep, Due, Renewal, Standing, gossip_changes,
+use tribune_core::background::renewal::{
+    Applicant, Application, ApplicationStep, Due, Renewal, Standing,
 };
+use tribune_core::call::Source;
+use tribune_core::security::gossip_changes;
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::clock;
 use tribune_io::handle::AgentHandle;

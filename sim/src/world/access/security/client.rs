@@ -2,12 +2,12 @@
 
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
-use tribune_core::join::Source;
-use tribune_core::security::enroll::{EnrollError, Enrollment, Grant, Proof, Request};
-use tribune_core::security::renewal::{
-    Applicant, Application, ApplicationStep, Due, Renewal, Standing, gossip_changes,
-    renews_at_start,
+use tribune_core::background::enroll::{EnrollError, Enrollment, Grant, Proof, Request};
+use tribune_core::background::renewal::{
+    Applicant, Application, ApplicationStep, Due, Renewal, Standing, renews_at_start,
 };
+use tribune_core::call::Source;
+use tribune_core::security::gossip_changes;
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_state::trust::KeyId;
 

@@ -9,7 +9,7 @@ use tribune_api::keyring::{KeyringCall, KeyringOperation, Pools};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
-use tribune_core::security::enroll::{Node, Proof, Request, commit, committed};
+use tribune_core::background::enroll::{Node, Proof, Request, commit, committed};
 use tribune_core::{Answer, Call};
 use tribune_gossip::Status;
 use tribune_state::trust::{Command, GRACE, Invitation, KeyId};

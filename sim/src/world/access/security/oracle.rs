@@ -2,7 +2,7 @@
 
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
-use tribune_core::security::enroll::{EnrollError, Grant, Node, Proof, Request};
+use tribune_core::background::enroll::{EnrollError, Grant, Node, Proof, Request};
 use tribune_state::trust::{LIFETIME, Stage};
 
 use super::{Certificate, Shell};

@@ -4,9 +4,9 @@ use tribune_acl::{ClusterKey, ClusterKeys};
 use tribune_base::id::Index;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::security::admission::{AdmissionStep, Issuer, Offer};
-use tribune_core::security::enroll::Enrollment;
-use tribune_core::security::keys::{
+use tribune_core::background::admission::{AdmissionStep, Issuer, Offer};
+use tribune_core::background::enroll::Enrollment;
+use tribune_core::background::keys::{
     CLOCK_INTERVAL, Keeper, KeyTask, Stored, renews_own_certificate,
 };
 use tribune_state::trust;

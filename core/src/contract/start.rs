@@ -1,0 +1,122 @@
+//! The part of the [contract](crate) that [`Input`](crate::Input) and [`Output`](crate::Output) lack, because released
+//! enums do not grow. These types may change in any release.
+//!
+//! No setting has a default, and shells match [`Job`] without a wildcard. So a new one stops each shell from compiling.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_base::id::{ClusterId, Index, LogId, Uuid};
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::Format;
+use tribune_state::catalog::Name;
+
+use crate::agent::Agent;
+use crate::contract::output::{HashJob, StateHash};
+use crate::contract::saved_cache::{CacheChange, CacheFile, CacheJob, CacheScope, SavedAnswer};
+use crate::contract::security::Security;
+
+/// All that [`Agent::start`] needs besides the configuration and the disk.
+#[allow(missing_debug_implementations, reason = "it borrows a file")]
+pub struct Start<'a> {
+    /// Determines all random numbers of the agent.
+    pub seed: u64,
+    /// The time.
+    pub now: Instant,
+    /// A server announces and opens no later format, unless its data has one.
+    pub max_format: Format,
+    /// The secrets of receipts follow from this, so it must be unpredictable, and new at each start. `None`: the agent
+    /// does not find out what became of a write that gets no response.
+    pub entropy: Option<Uuid>,
+    /// What the shell has found in the log of a server.
+    pub log: LogState,
+    /// Whether the configuration names addresses to join. Until the shell has looked them up, no other cluster can take
+    /// the agent in, and a single server does not begin one.
+    pub has_join_addresses: bool,
+    /// Whether a server must not get a vote. One that has a vote keeps it.
+    pub is_read_replica: bool,
+    /// The first keys and certificates. `None`: the agent has none yet.
+    pub security: Option<Security>,
+    /// `None`: the agent saves no cache.
+    pub cache: Option<CacheSource<'a>>,
+}
+
+/// Whether a log has all that its server has acknowledged.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum LogState {
+    /// Nothing shows a loss.
+    #[default]
+    Complete,
+    /// Its end was discarded or lost, at this start or at an earlier one without
+    /// [`LogRepaired`](crate::Event::LogRepaired) since. It has had this entry, unless that is zero.
+    Incomplete(LogId),
+    /// It is useless, so the shell passes an empty one. The server waits until a leader admits it again, like one with a
+    /// new disk, but never begins a cluster.
+    Damaged,
+}
+
+/// What a client agent saves, and what it has saved before.
+#[allow(missing_debug_implementations, reason = "it borrows a file")]
+pub struct CacheSource<'a> {
+    /// The lookups to save.
+    pub scope: CacheScope,
+    /// The restored views and answers end when they have this age.
+    pub age_max: Duration,
+    /// `None`: there is no file.
+    pub file: Option<&'a mut dyn CacheFile>,
+}
+
+/// The result of [`Agent::start`].
+#[derive(Debug)]
+pub struct Started {
+    /// The agent.
+    pub agent: Agent,
+    /// `None`: it saves no cache.
+    pub answers: Option<RestoredAnswers>,
+}
+
+/// The last answers in the saved cache, for the [store](crate::fallback::Store) of the shell.
+#[derive(Debug)]
+pub struct RestoredAnswers {
+    /// The answers.
+    pub all: Vec<SavedAnswer>,
+    /// As [`CacheSource::age_max`].
+    pub age_max: Duration,
+}
+
+/// Work for another thread, from [`Agent::poll_job`].
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // A job exists only for a moment.
+pub enum Job {
+    /// Run it, and report [`ShellInput::Hashed`].
+    Hash(HashJob),
+    /// Write it, and report [`ShellInput::CacheSaved`].
+    SaveCache(CacheJob),
+}
+
+/// An event for [`Agent::handle_shell`].
+#[derive(Debug)]
+pub enum ShellInput {
+    /// The wall clock shows this time. The shell reports it before the other inputs of a step. Tokens, certificates and
+    /// time stamps follow this clock; sessions and timeouts do not. A jump ends the lease of a leader.
+    WallClock(WallTime),
+    /// A connection of this agent has had its handshake. The shell reports it before the responses of that connection.
+    Handshake {
+        /// The address that was called.
+        address: Arc<str>,
+        /// The [clusters](Agent::clusters) of the agent there.
+        clusters: Vec<ClusterId>,
+    },
+    /// The [lists of this agent](tribune_api::agent::AgentCall::is_list) may take this many bytes of memory.
+    ListLimit(usize),
+    /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
+    Missed(BTreeSet<Name>),
+    /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
+    AnswersChanged(CacheChange),
+    /// Files of a server are damaged. A new snapshot must replace them, and the log up to this entry.
+    Damaged(Index),
+    /// The result of [`Job::Hash`].
+    Hashed(StateHash),
+    /// The result of [`Job::SaveCache`]: the length of the file, or an error.
+    CacheSaved(Result<usize, String>),
+}

@@ -10,6 +10,7 @@ mod leave;
 mod members;
 mod news;
 mod stats;
+mod timing;
 mod track;
 
 use std::collections::BTreeSet;
@@ -19,15 +20,16 @@ use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::bug;
-use tribune_base::id::{ClusterId, LogId, ServerId, Term};
+use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
 use tribune_state::{Format, Snapshot, Store};
 
 use self::leave::Leave;
 use self::news::News;
+use self::timing::Timing;
 use crate::client::home::Home;
 use crate::client::lookups::Lookups;
 use crate::client::shared_query::SharedQueries;
@@ -47,7 +49,7 @@ use crate::contract::formats::Formats;
 use crate::contract::input::Input;
 use crate::contract::output::Output;
 use crate::contract::reply::Reply;
-use crate::contract::start::{Job, LogState, ShellInput, Start, Started};
+use crate::contract::start::{LogState, Start, Started};
 use crate::cx::calls::{CallResult, Origin, Target};
 use crate::cx::pending::{PendingOperatorCall, PendingRead, ServerRequest};
 use crate::cx::{Cx, TRAVEL_MAX};
@@ -134,9 +136,11 @@ impl Agent {
             agent.expect_join_addresses();
         }
         match (log, &mut agent.server) {
-            (LogState::Incomplete(lost), _) => agent.begin_repair(lost),
+            (LogState::Incomplete(lost), Some(server)) => {
+                server.consensus_mut().update(&mut agent.cx, |raft, _| raft.begin_repair(lost));
+            }
             (LogState::Damaged, Some(server)) => server.consensus_mut().on_log_lost(),
-            (LogState::Damaged | LogState::Complete, _) => {}
+            (LogState::Complete, _) | (_, None) => {}
         }
         if let Some(entropy) = entropy {
             agent.enable_receipts(entropy);
@@ -205,11 +209,12 @@ impl Agent {
 
     /// Processes one input. [`poll_output`](Self::poll_output) returns the consequences.
     pub fn handle(&mut self, now: Instant, input: Input) {
-        if self.postpones(&input) {
-            return self.postpone(input);
+        match Timing::of(&input) {
+            Timing::WhileActing if !self.is_acting() => return self.postpone(input),
+            Timing::WhileActing | Timing::AtOnce => self.cx.advance(now),
+            Timing::BetweenSteps => {}
         }
         let Self { cx, membership, local, server, .. } = self;
-        cx.advance(now);
         match input {
             Input::Request { id, call, wait_max, order } => self.request(id, call, wait_max, order),
             Input::Cancel(id) => self.cancel(id),
@@ -239,6 +244,13 @@ impl Agent {
             Input::Saved(change) => local.saved(cx, change),
             Input::SaveFailed(reason) => local.save_error = Some(reason),
             Input::Stop => self.stop(),
+            Input::WallClock(wall) => self.on_wall_clock(now, wall),
+            Input::Handshake { address, clusters } => self.home.on_handshake(cx, address, clusters),
+            Input::Denied { peer, what } => cx.on_denied(peer, what),
+            Input::ListLimit(len_max) => local.list_len_max = len_max,
+            Input::Missed(services) => self.lookups.on_missed(services),
+            Input::AnswersChanged(change) => self.saving.on_answers_changed(change),
+            Input::CacheSaved(result) => self.end_cache_save(result),
             input @ (Input::Unchanged { .. }
             | Input::Rendered(_)
             | Input::Message { .. }
@@ -248,6 +260,8 @@ impl Agent {
             | Input::SnapshotWritten { .. }
             | Input::SnapshotInstalled { .. }
             | Input::Probed(..)
+            | Input::Damaged(_)
+            | Input::Hashed(_)
             | Input::SnapshotDamaged { .. }
             | Input::Persisted(_)
             | Input::NoSpace(_)
@@ -260,71 +274,16 @@ impl Agent {
         }
     }
 
-    /// Processes one of the further inputs.
-    #[doc(hidden)]
-    pub fn handle_shell(&mut self, now: Instant, input: ShellInput) {
-        match input {
-            ShellInput::WallClock(wall) => {
-                self.detect_stall(now);
-                if self.cx.follow_clock(now, wall) {
-                    self.on_clock_set();
-                }
-            }
-            ShellInput::Handshake { address, clusters } => {
-                self.home.on_handshake(&self.cx, address, clusters);
-            }
-            ShellInput::ListLimit(len_max) => self.set_list_limit(len_max),
-            ShellInput::Missed(services) => self.lookups.on_missed(services),
-            ShellInput::AnswersChanged(change) => self.saving.on_answers_changed(change),
-            ShellInput::Damaged(through) => {
-                if let Some(server) = &mut self.server {
-                    server.consensus_mut().on_damaged(through);
-                }
-            }
-            ShellInput::Hashed(hash) => {
-                self.cx.advance(now);
-                if let Some(server) = &mut self.server {
-                    server.on_hashed(&mut self.cx, &mut self.local, hash);
-                }
-            }
-            ShellInput::CacheSaved(result) => {
-                self.cx.advance(now);
-                self.end_cache_save(result);
-            }
+    fn on_wall_clock(&mut self, now: Instant, wall: WallTime) {
+        self.detect_stall(now);
+        if !self.cx.follow_clock(now, wall) {
+            return;
         }
-    }
-
-    fn on_clock_set(&mut self) {
         if let Some(server) = &mut self.server {
             return server.on_clock_set(&mut self.cx, &mut self.membership);
         }
         self.lookups.follow_clock(&self.cx);
         self.saving.on_clock_set();
-    }
-
-    /// The next work for another thread. Ask after the outputs of each step are executed.
-    #[doc(hidden)]
-    pub fn poll_job(&mut self) -> Option<Job> {
-        match &mut self.server {
-            Some(server) => server.poll_hash_job().map(Job::Hash),
-            None => self.due_cache_job().map(Job::SaveCache),
-        }
-    }
-
-    pub(crate) const fn set_list_limit(&mut self, len_max: usize) {
-        self.local.list_len_max = len_max;
-    }
-
-    /// Tells a server that its log is [incomplete](LogState::Incomplete).
-    pub fn begin_repair(&mut self, lost: LogId) {
-        if let Some(server) = &mut self.server {
-            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair(lost));
-        }
-    }
-
-    /// Whether another agent may make a call. The shell asks before it answers a call itself.
-    pub fn admits(&mut self, peer: &Peer, call: &rpc::Call) -> bool {
-        self.cx.admits(peer, call.route())
     }
 
     /// Handles all timeouts that are due at `now`.
@@ -398,7 +357,19 @@ impl Agent {
                 server.check_invariants(&self.cx);
             }
         }
-        self.cx.pop_output()
+        let mut output = self.cx.pop_output().or_else(|| self.poll_job())?;
+        if let Output::Stop { cache, .. } = &mut output {
+            *cache = self.last_cache_job().map(Box::new);
+        }
+        Some(output)
+    }
+
+    /// The next work for another thread.
+    fn poll_job(&mut self) -> Option<Output> {
+        match &mut self.server {
+            Some(server) => server.poll_hash_job().map(|it| Output::Hash(it.into())),
+            None => self.due_cache_job().map(|it| Output::SaveCache(it.into())),
+        }
     }
 
     /// Passes events between the components until there are none left. A component's output is never an

@@ -140,13 +140,16 @@ impl Cx {
 
     /// Whether a peer may send a call or a message. Reports a refusal.
     pub(crate) fn admits(&mut self, peer: &Peer, route: Route<'_>) -> bool {
-        let is_allowed = peer.is_in(&route.senders);
+        let is_allowed = route.admits(peer);
         if !is_allowed {
-            self.denied_count += 1;
-            let (peer, count) = (peer.clone(), self.denied_count);
-            self.event(Event::PeerDenied { peer, what: route.name, count });
+            self.on_denied(peer.clone(), route.name);
         }
         is_allowed
+    }
+
+    pub(crate) fn on_denied(&mut self, peer: Peer, what: &'static str) {
+        self.denied_count += 1;
+        self.event(Event::PeerDenied { peer, what, count: self.denied_count });
     }
 
     pub(crate) const fn now(&self) -> Instant {

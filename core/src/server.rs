@@ -190,6 +190,8 @@ impl Server {
                 consensus.update(cx, |raft, now| raft.snapshot_damaged(now, last));
             }
             Input::SnapshotSaved { meta, len } => consensus.on_snapshot_saved(cx, meta, len),
+            Input::Damaged(through) => consensus.on_damaged(through),
+            Input::Hashed(hash) => self.on_hashed(cx, local, hash),
             Input::NoSpace(advice) => consensus.on_disk_full(cx, advice),
             Input::Space => {
                 consensus.on_disk_space(cx);
@@ -198,20 +200,7 @@ impl Server {
                     leadership.compare_members_at(cx.now());
                 }
             }
-            Input::Request { .. }
-            | Input::Cancel(_)
-            | Input::Tolerated(_)
-            | Input::DnsUsed
-            | Input::Packet { .. }
-            | Input::KeyringExecuted { .. }
-            | Input::Response { .. }
-            | Input::Call { .. }
-            | Input::Checked { .. }
-            | Input::Engine(_)
-            | Input::Saved(_)
-            | Input::SaveFailed(_)
-            | Input::Security(_)
-            | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
+            input => unreachable!("all agents handle {input:?} in the same way"),
         }
     }
 

@@ -31,9 +31,10 @@ use tribune_base::id_map::IdMap;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::output::HashJob;
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
-use tribune_core::start::{Job, ShellInput, Started};
+use tribune_core::saved_cache::CacheJob;
+use tribune_core::start::Started;
 use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
-use tribune_local::{CheckOutcome, CheckSpec, RunId};
+use tribune_local::{ChangeSeq, CheckOutcome, CheckSpec, RunId};
 use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Snapshot;
 
@@ -118,6 +119,9 @@ pub struct Driver<W, S, C, N: Net> {
     upload: UploadReservation,
     /// The last task that was started to save the cache.
     saving_cache: Option<JoinHandle<()>>,
+    /// The contents of [`Output::Stop`].
+    stopped: Option<Stopped>,
+    last_cache: Option<Box<CacheJob>>,
     /// The last task that was started to save a snapshot.
     saving_snapshot: Option<JoinHandle<()>>,
 }
@@ -228,6 +232,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             origins: calls::Origins::new(),
             upload: UploadReservation::default(),
             saving_cache: None,
+            stopped: None,
+            last_cache: None,
             saving_snapshot: None,
         };
         if let Some(answers) = answers {
@@ -280,11 +286,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         loop {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
             // next input.
-            if self.execute_outputs(now) {
-                return self
-                    .agent
-                    .refusal()
-                    .map_or(Stopped::OnRequest, |it| Stopped::Copy(it.to_owned()));
+            if let Some(stopped) = self.execute_outputs(now) {
+                return stopped;
             }
             let next = self.agent.poll_timeout();
             // The tasks of the connections share this thread, and have frames to send now. They also run while this one
@@ -342,7 +345,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Reports the wall-clock time. Returns the time of the agent.
     fn follow_clock(&mut self) -> Instant {
         let Some((now, wall)) = self.clock.both() else { return self.clock.now() };
-        self.agent.handle_shell(now, ShellInput::WallClock(wall));
+        self.agent.handle(now, Input::WallClock(wall));
         now
     }
 
@@ -358,7 +361,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 self.execute(now, Output::Event(Event::DiskDamaged(cause)));
             }
             wal::Event::NeedsSnapshot(through) => {
-                self.agent.handle_shell(now, ShellInput::Damaged(through));
+                self.agent.handle(now, Input::Damaged(through));
             }
             wal::Event::Scrubbed => self.handle.observer().lock().journal.on_scrubbed(now),
             wal::Event::Failed(error) => return Err(error),
@@ -397,7 +400,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                         self.agent.handle(now, Input::CallCancelled(id));
                     }
                 }
-                Frame::Request { id, call, .. } if !self.agent.admits(&peer, &call) => {
+                Frame::Request { id, call, .. } if !call.route().admits(&peer) => {
+                    self.agent
+                        .handle(now, Input::Denied { peer: peer.clone(), what: call.route().name });
                     responses.send(id, Err(RpcError::Denied));
                 }
                 Frame::Request { id, wait_ms, call: Call::Forward(forward) } => {
@@ -470,7 +475,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             return;
         }
         for (address, clusters) in self.rpc.take_handshakes() {
-            self.agent.handle_shell(self.clock.now(), ShellInput::Handshake { address, clusters });
+            self.agent.handle(self.clock.now(), Input::Handshake { address, clusters });
         }
         for result in results.drain(..) {
             self.on_result(result);
@@ -521,7 +526,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 // The budget sees such a list only after it is built.
                 if matches!(&call, tribune_core::Call::Agent(call, _) if call.is_list()) {
                     let len_max = self.handle.budget().answer_len_max();
-                    self.agent.handle_shell(now, ShellInput::ListLimit(len_max));
+                    self.agent.handle(now, Input::ListLimit(len_max));
                 }
                 self.agent.handle(now, Input::Request { id, call, wait_max, order });
             }
@@ -539,13 +544,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
-            ToAgent::Shell(input) => self.agent.handle_shell(now, input),
             ToAgent::Stop => self.agent.handle(now, Input::Stop),
         }
     }
 
     /// Executes all outputs of the agent. Returns whether the agent stops.
-    fn execute_outputs(&mut self, now: Instant) -> bool {
+    fn execute_outputs(&mut self, now: Instant) -> Option<Stopped> {
         while let Some(output) = self.agent.poll_output() {
             // The disk takes the most time, so it starts first.
             if let Output::Persist(batch) = &output {
@@ -572,25 +576,17 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             self.rpc.set_origins(self.origins.clone());
         }
         self.rpc.follow_evictions(self.agent.evicted());
-        let mut stop = false;
         while let Some(output) = self.outputs.pop_front() {
-            stop |= matches!(output, Output::Stop);
             self.execute(now, output);
         }
-        while let Some(job) = self.agent.poll_job() {
-            match job {
-                Job::Hash(job) => self.hash(job),
-                Job::SaveCache(job) => self.save_cache(job),
-            }
-        }
-        stop
+        self.stopped.take()
     }
 
     fn hash(&self, job: HashJob) {
         let (storage, messages) = (self.storage.clone(), self.messages());
         self.edge.spawn(async move {
             if let Ok(hash) = storage.hash(job).await {
-                _ = messages.send(ToAgent::Shell(ShellInput::Hashed(hash)));
+                _ = messages.send(ToAgent::Report(Input::Hashed(hash)));
             }
         });
     }
@@ -644,20 +640,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             // The run continues, and the agent ignores its outcome.
             Output::StopCheck { .. } => {}
             Output::Engine(request) => self.ask_engine(request),
-            Output::Save { seq, writes } => {
-                let (storage, messages) = (self.storage.clone(), self.messages());
-                self.edge.spawn(async move {
-                    while let Err(error) = storage.save(writes.clone()).await {
-                        error!(
-                            %error,
-                            "cannot write the registrations of services and checks; trying again"
-                        );
-                        _ = messages.send(ToAgent::Report(Input::SaveFailed(error.to_string())));
-                        tokio::time::sleep(SAVE_RETRY).await;
-                    }
-                    let _ = messages.send(ToAgent::Report(Input::Saved(seq)));
-                });
-            }
+            Output::Save { seq, writes } => self.save(seq, writes),
             Output::Recovered => self.delete(PEERS.to_owned()),
             Output::Event(Event::TokenChanged(token)) => {
                 self.handle.shared().edge.retract(&Retraction::of_token(token));
@@ -675,8 +658,28 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 self.handle.protection().audit.on_event(&event);
                 log::report(&event);
             }
-            Output::Stop => {}
+            Output::Hash(job) => self.hash(*job),
+            Output::SaveCache(job) => self.save_cache(*job),
+            Output::Stop { refusal, cache } => {
+                self.stopped = Some(refusal.map_or(Stopped::OnRequest, Stopped::Copy));
+                self.last_cache = cache;
+            }
         }
+    }
+
+    fn save(&self, seq: ChangeSeq, writes: Vec<(String, Option<bytes::Bytes>)>) {
+        let (storage, messages) = (self.storage.clone(), self.messages());
+        self.edge.spawn(async move {
+            while let Err(error) = storage.save(writes.clone()).await {
+                error!(
+                    %error,
+                    "cannot write the registrations of services and checks; trying again"
+                );
+                _ = messages.send(ToAgent::Report(Input::SaveFailed(error.to_string())));
+                tokio::time::sleep(SAVE_RETRY).await;
+            }
+            let _ = messages.send(ToAgent::Report(Input::Saved(seq)));
+        });
     }
 
     /// Deletes a file that must have no effect on the next start.

@@ -14,7 +14,6 @@ use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::security::Security;
-use tribune_core::start::ShellInput;
 use tribune_core::{Call, Input, Reply, RequestId, View, WriteOrder};
 use tribune_state::catalog::Name;
 use tribune_state::trust;
@@ -69,8 +68,6 @@ pub(crate) enum ToAgent {
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
     Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
-    /// One of the further inputs.
-    Shell(ShellInput),
     /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,
@@ -178,7 +175,7 @@ impl AgentHandle {
     pub(crate) fn report_missed(&self, services: BTreeSet<Name>) {
         if !services.is_empty() {
             // This fails only if the agent has stopped.
-            let _ = self.shared.messages.send(ToAgent::Shell(ShellInput::Missed(services)));
+            let _ = self.shared.messages.send(ToAgent::Report(Input::Missed(services)));
         }
     }
 

@@ -156,7 +156,7 @@ impl Agent {
     }
 
     /// The cache to save after the agent has stopped, and after any save in progress has ended.
-    pub fn last_cache_job(&mut self) -> Option<CacheJob> {
+    pub(super) fn last_cache_job(&mut self) -> Option<CacheJob> {
         (self.may_save() && self.saving.schedule.is_in_use()).then(|| self.cache_job())
     }
 

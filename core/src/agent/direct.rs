@@ -1,6 +1,6 @@
 //! Access without HTTP, for simulators and tests.
 
-use tribune_base::id::ServerId;
+use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::Instant;
 use tribune_gossip::Member;
 use tribune_local::LocalServices;
@@ -72,6 +72,18 @@ impl Agent {
         self.cx.advance(now);
         let server = self.server.as_mut().expect("the agent is a client agent");
         server.consensus_mut().update(&mut self.cx, |raft, now| raft.transfer(now, to))
+    }
+
+    /// Tells a running server that its log is [incomplete](crate::start::LogState::Incomplete).
+    pub fn begin_repair(&mut self, lost: LogId) {
+        if let Some(server) = &mut self.server {
+            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair(lost));
+        }
+    }
+
+    /// Why the agent has [stopped](crate::Output::Stop), if another one has its id or its name.
+    pub fn refusal(&self) -> Option<&str> {
+        self.copies.refusal()
     }
 
     /// The services and checks that are registered with this agent.

@@ -14,7 +14,7 @@ use crate::cx::calls::{CallResult, Errand, Origin};
 use crate::view::render::RequestId;
 use crate::wire::identity::Meeting;
 use crate::wire::pool_kind::PoolKind;
-use crate::wire::rpc::{Call, Origins, Peer, Reply, RpcError};
+use crate::wire::rpc::{Origins, Peer, Reply, RpcError};
 
 /// What has arrived while the agent may not act. For its components, that time is like a pause of the process.
 #[derive(Debug, Default)]
@@ -54,11 +54,6 @@ impl Agent {
         self.copies.may_act() && !self.recovery.is_open()
     }
 
-    /// Why the agent has [stopped](crate::Output::Stop), if another one has its id or its name. The text has the remedy.
-    pub fn refusal(&self) -> Option<&str> {
-        self.copies.refusal()
-    }
-
     /// Joins addresses from this source, or else those of an operator.
     pub(super) fn join(
         &mut self,
@@ -75,18 +70,6 @@ impl Agent {
             membership.set_join_addresses(&addrs);
         }
         home.join(cx, membership, id, addrs, source.is_none());
-    }
-
-    /// Whether an input has to wait.
-    pub(super) const fn postpones(&self, input: &Input) -> bool {
-        !self.is_acting()
-            && !matches!(
-                input,
-                Input::Response { .. }
-                    | Input::Security(_)
-                    | Input::Request { call: crate::Call::ReloadAcl(_), .. }
-                    | Input::Call { call: Call::Meet(_), .. }
-            )
     }
 
     pub(super) fn postpone(&mut self, input: Input) {

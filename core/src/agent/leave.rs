@@ -158,7 +158,7 @@ impl Leave {
         {
             self.step = Step::Done;
             self.answer(cx, &Ok(Response::empty(200)));
-            cx.push(Output::Stop);
+            cx.push(Output::Stop { refusal: None, cache: None });
         }
     }
 

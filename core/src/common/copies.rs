@@ -254,7 +254,7 @@ impl Copies {
     fn stop(&mut self, cx: &mut Cx, reason: &str) {
         self.standing = Standing::Refused(format!("this agent stops, because {reason}"));
         self.predecessor = None;
-        cx.push(Output::Stop);
+        cx.push(Output::Stop { refusal: self.refusal().map(str::to_owned), cache: None });
     }
 
     fn report(&mut self, cx: &mut Cx, [one, other]: [&Run; 2]) {

@@ -1,17 +1,22 @@
 //! Inputs: the events that the shell reports to the agent.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::keyring::KeyringResult;
-use tribune_base::id::{Index, LogId, ServerId};
-use tribune_base::time::Duration;
+use tribune_base::id::{ClusterId, Index, LogId, ServerId};
+use tribune_base::time::{Duration, WallTime};
 use tribune_local::container::engine;
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
 use tribune_raft::{PersistSeq, ProbeId, ProbeResult, SnapshotMeta};
 use tribune_state::Store;
+use tribune_state::catalog::Name;
 
 use crate::contract::call::Call;
+use crate::contract::output::StateHash;
+use crate::contract::saved_cache::CacheChange;
 use crate::contract::security::Security;
 use crate::view::render::RequestId;
 use crate::wire::message::ServerMessage;
@@ -164,4 +169,33 @@ pub enum Input {
     Saved(ChangeSeq),
     /// The registrations could not be written, for this reason. The shell tries again.
     SaveFailed(String),
+    /// The wall clock shows this time. The shell reports it before the other inputs of a step. Tokens, certificates and
+    /// time stamps follow this clock; sessions and timeouts do not. A jump ends the lease of a leader.
+    WallClock(WallTime),
+    /// A connection of this agent has had its handshake. The shell reports it before the responses of that connection.
+    Handshake {
+        /// The address that was called.
+        address: Arc<str>,
+        /// The [clusters](crate::Agent::clusters) of the agent there.
+        clusters: Vec<ClusterId>,
+    },
+    /// The [lists of this agent](tribune_api::agent::AgentCall::is_list) may take this many bytes of memory.
+    ListLimit(usize),
+    /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
+    Missed(BTreeSet<Name>),
+    /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
+    AnswersChanged(CacheChange),
+    /// Files of a server are damaged. A new snapshot must replace them, and the log up to this entry.
+    Damaged(Index),
+    /// The result of [`Output::Hash`](crate::Output::Hash).
+    Hashed(StateHash),
+    /// The result of [`Output::SaveCache`](crate::Output::SaveCache): the length of the file, or an error.
+    CacheSaved(Result<usize, String>),
+    /// The shell has refused a call that it would answer itself, because its [route](crate::rpc::Route::admits) does not admit the peer.
+    Denied {
+        /// The caller.
+        peer: Peer,
+        /// The name of the route.
+        what: &'static str,
+    },
 }

@@ -15,6 +15,7 @@ use tribune_state::Snapshot;
 
 use crate::contract::event::Event;
 use crate::contract::reply::Reply;
+use crate::contract::saved_cache::CacheJob;
 use crate::view::render::{RenderJob, RequestId};
 use crate::wire::message::{HashReply, ServerMessage};
 use crate::wire::pool_kind::PoolKind;
@@ -164,7 +165,16 @@ pub enum Output {
     /// Write an event to the log for operators.
     Event(Event),
     /// Stop. The agent has left its datacenter or has prepared the other agents for its stop.
-    Stop,
+    Stop {
+        /// Why it stops, if another agent has its id or its name. The text has the remedy.
+        refusal: Option<String>,
+        /// The last cache to save, after a save that is in progress.
+        cache: Option<Box<CacheJob>>,
+    },
+    /// Run this on another thread, and report [`Input::Hashed`](crate::Input::Hashed).
+    Hash(Box<HashJob>),
+    /// Write this on another thread, and report [`Input::CacheSaved`](crate::Input::CacheSaved).
+    SaveCache(Box<CacheJob>),
 }
 
 /// A state that the shell hashes on another thread.

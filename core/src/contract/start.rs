@@ -1,19 +1,11 @@
-//! The part of the [contract](crate) that [`Input`](crate::Input) and [`Output`](crate::Output) lack, because released
-//! enums do not grow. These types may change in any release.
-//!
-//! No setting has a default, and shells match [`Job`] without a wildcard. So a new one stops each shell from compiling.
+//! The start of an agent. No setting has a default, so a new one stops each shell from compiling.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use tribune_base::id::{ClusterId, Index, LogId, Uuid};
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::id::{LogId, Uuid};
+use tribune_base::time::{Duration, Instant};
 use tribune_state::Format;
-use tribune_state::catalog::Name;
 
 use crate::agent::Agent;
-use crate::contract::output::{HashJob, StateHash};
-use crate::contract::saved_cache::{CacheChange, CacheFile, CacheJob, CacheScope, SavedAnswer};
+use crate::contract::saved_cache::{CacheFile, CacheScope, SavedAnswer};
 use crate::contract::security::Security;
 
 /// All that [`Agent::start`] needs besides the configuration and the disk.
@@ -82,41 +74,4 @@ pub struct RestoredAnswers {
     pub all: Vec<SavedAnswer>,
     /// As [`CacheSource::age_max`].
     pub age_max: Duration,
-}
-
-/// Work for another thread, from [`Agent::poll_job`].
-#[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // A job exists only for a moment.
-pub enum Job {
-    /// Run it, and report [`ShellInput::Hashed`].
-    Hash(HashJob),
-    /// Write it, and report [`ShellInput::CacheSaved`].
-    SaveCache(CacheJob),
-}
-
-/// An event for [`Agent::handle_shell`].
-#[derive(Debug)]
-pub enum ShellInput {
-    /// The wall clock shows this time. The shell reports it before the other inputs of a step. Tokens, certificates and
-    /// time stamps follow this clock; sessions and timeouts do not. A jump ends the lease of a leader.
-    WallClock(WallTime),
-    /// A connection of this agent has had its handshake. The shell reports it before the responses of that connection.
-    Handshake {
-        /// The address that was called.
-        address: Arc<str>,
-        /// The [clusters](Agent::clusters) of the agent there.
-        clusters: Vec<ClusterId>,
-    },
-    /// The [lists of this agent](tribune_api::agent::AgentCall::is_list) may take this many bytes of memory.
-    ListLimit(usize),
-    /// The lookups of these services have found no instance at this client agent. Its next poll tells a server.
-    Missed(BTreeSet<Name>),
-    /// The last answers in the store of the shell have [changed](crate::fallback::Store::take_change).
-    AnswersChanged(CacheChange),
-    /// Files of a server are damaged. A new snapshot must replace them, and the log up to this entry.
-    Damaged(Index),
-    /// The result of [`Job::Hash`].
-    Hashed(StateHash),
-    /// The result of [`Job::SaveCache`]: the length of the file, or an error.
-    CacheSaved(Result<usize, String>),
 }

@@ -131,7 +131,9 @@ impl Server {
                 | Output::WriteSnapshot { .. }
                 | Output::InstallSnapshot(_)
                 | Output::Recovered
-                | Output::Stop => {}
+                | Output::Hash(_)
+                | Output::SaveCache(_)
+                | Output::Stop { .. } => {}
             }
         }
     }

@@ -6,8 +6,9 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::warn;
 use tribune_base::time::Duration;
+use tribune_core::Input;
 use tribune_core::saved_cache::{self, CacheJob};
-use tribune_core::start::{RestoredAnswers, ShellInput};
+use tribune_core::start::RestoredAnswers;
 
 use super::{Checks, Driver, Storage};
 use crate::disk::wal::Wal;
@@ -19,7 +20,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     pub(crate) fn restore_answers(&self, answers: RestoredAnswers) {
         let (view, now) = (self.agent.view(), self.clock.now());
         let messages = self.messages();
-        let on_change = move |it| _ = messages.send(ToAgent::Shell(ShellInput::AnswersChanged(it)));
+        let on_change = move |it| _ = messages.send(ToAgent::Report(Input::AnswersChanged(it)));
         let edge = &self.handle.shared().edge;
         edge.restore_answers(answers.age_max, answers.all, &view, now, on_change);
     }
@@ -34,8 +35,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             if let Some(task) = self.saving_cache.take() {
                 _ = task.await;
             }
-            if let Some(job) = self.agent.last_cache_job() {
-                _ = self.spawn_save(job).await;
+            if let Some(job) = self.last_cache.take() {
+                _ = self.spawn_save(*job).await;
             }
         };
         if timeout(LAST_SAVE_MAX, saved).await.is_err() {
@@ -53,7 +54,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             };
             let result = storage.save_with(saved_cache::PATH, write, must_go).await;
             let result = result.map_err(|it| it.to_string());
-            _ = messages.send(ToAgent::Shell(ShellInput::CacheSaved(result)));
+            _ = messages.send(ToAgent::Report(Input::CacheSaved(result)));
         })
     }
 }

@@ -29,7 +29,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::background::recovery;
 use tribune_core::rpc::{self, CallId, IncomingId, RpcError};
-use tribune_core::start::{Job, ShellInput, Start};
+use tribune_core::start::Start;
 use tribune_core::{
     Agent, Config, Event, Input, Output, PoolKind, RenderJob, Rendered, Reply, RequestId,
     ServerMessage, Uncached,
@@ -134,7 +134,7 @@ impl<T> Shell<T> {
     pub fn wake(&mut self, time: SimTime, wall: WallTime) {
         self.time = time;
         let now = self.now();
-        self.agent.handle_shell(now, ShellInput::WallClock(wall));
+        self.agent.handle(now, Input::WallClock(wall));
         if self.agent.poll_timeout() <= now {
             self.agent.handle_timeout(now);
         }
@@ -160,16 +160,8 @@ impl<T> Shell<T> {
     /// If the agent breaks its contract, or saves a cache.
     pub fn poll(&mut self, disk: &mut Disk) -> Option<Effect<T>> {
         while self.effects.is_empty() {
-            if let Some(output) = self.agent.poll_output() {
-                self.execute(output, disk);
-                continue;
-            }
-            match self.agent.poll_job()? {
-                Job::Hash(job) => {
-                    self.agent.handle_shell(self.now(), ShellInput::Hashed(job.run()));
-                }
-                Job::SaveCache(_) => panic!("this model saves no cache"),
-            }
+            let output = self.agent.poll_output()?;
+            self.execute(output, disk);
         }
         self.effects.pop_front()
     }
@@ -189,7 +181,9 @@ impl<T> Shell<T> {
                 }
                 Effect::Event(event)
             }
-            Output::Stop => Effect::Stop,
+            Output::Stop { .. } => Effect::Stop,
+            Output::Hash(job) => return self.agent.handle(self.now(), Input::Hashed(job.run())),
+            Output::SaveCache(_) => panic!("this model saves no cache"),
             Output::Persist(batch) => {
                 disk.submit(batch);
                 Effect::Logged

@@ -13,7 +13,7 @@ use tribune_core::background::join::{Action, Joiner, RetryPolicy, Settings};
 use tribune_core::call::Source;
 use tribune_core::rpc::{self, Channel, IncomingId, Kinship, Peer, Role, RpcError};
 use tribune_core::security::Security;
-use tribune_core::start::{ShellInput, Start};
+use tribune_core::start::Start;
 use tribune_core::view::TlsStatus;
 use tribune_core::{Agent, Call, Event, Input, Output, PoolKind};
 use tribune_local::CheckOutcome;
@@ -439,9 +439,9 @@ impl Network {
         if let Some(clusters) = self.machines[to].agent().map(|it| it.clusters().to_vec())
             && let Some(caller) = &mut self.machines[from].process
         {
-            let handshake = ShellInput::Handshake { address: Arc::clone(address), clusters };
+            let handshake = Input::Handshake { address: Arc::clone(address), clusters };
             let now = caller.shell.clock(self.now);
-            caller.shell.agent.handle_shell(now, handshake);
+            caller.shell.agent.handle(now, handshake);
         }
         let is_related = self.kinship(from, to).is_some_and(|it| call.kinship() <= it);
         if !is_related || socket.port() == 0 || !self.peer(to).is_in(&call.route().recipients) {

@@ -196,7 +196,7 @@ impl World {
             self.end_copy();
         }
         let (name, agent) = (&self.hosts[n].name, self.hosts[n].agent());
-        if let (Output::Stop, Some(text)) = (output, agent.and_then(Agent::refusal)) {
+        if let Output::Stop { refusal: Some(text), .. } = output {
             self.access
                 .checks
                 .require(false, ("ID-1", "agents that stop"), || format!("{name}: {text}"));

@@ -48,7 +48,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::background::recovery;
 use tribune_core::output::StateHash;
 use tribune_core::saved_cache::{self, CacheScope};
-use tribune_core::start::{CacheSource, Job, ShellInput, Start};
+use tribune_core::start::{CacheSource, Start};
 use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
@@ -240,11 +240,6 @@ impl Host {
     fn handle(&mut self, input: Input) {
         let (agent, now) = self.stepping();
         agent.handle(now, input);
-    }
-
-    fn handle_shell(&mut self, input: ShellInput) {
-        let (agent, now) = self.stepping();
-        agent.handle_shell(now, input);
     }
 
     /// Returns the published view.
@@ -458,7 +453,7 @@ impl World {
             HostEvent::LookupDue(id) => self.step(n, |world| world.on_lookup_due(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
             HostEvent::Hashed(hash) => {
-                self.step(n, |world| world.hosts[n].handle_shell(ShellInput::Hashed(hash)));
+                self.step(n, |world| world.hosts[n].handle(Input::Hashed(hash)));
             }
             HostEvent::Join(pool, at) => self.run_joiner(n, pool, at),
             HostEvent::StoreMembers => self.list_members(n),
@@ -491,7 +486,7 @@ impl World {
         let Some(agent) = &mut host.agent else { return };
         let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
         host.shell.had_cluster = agent.origin().is_some();
-        agent.handle_shell(host.shell.now, ShellInput::WallClock(wall));
+        agent.handle(host.shell.now, Input::WallClock(wall));
         if !agent.is_acting() {
             self.oracles.of(n).on_pause(n);
         }
@@ -532,15 +527,9 @@ impl World {
             self.access.on_step(&oracle.truth, (&after, wall), before, &outputs);
             self.note_role(n);
         }
-        let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
+        let stops = outputs.iter().any(|it| matches!(it, Output::Stop { .. }));
         outputs.drain(..).for_each(|it| self.execute(n, it));
         self.outputs = outputs;
-        while let Some(job) = self.hosts[n].agent.as_mut().and_then(|it| it.poll_job()) {
-            match job {
-                Job::Hash(job) => self.schedule(n, self.now, HostEvent::Hashed(job.run())),
-                Job::SaveCache(job) => self.start_task(n, Task::SaveCache(job.encode(Vec::new()))),
-            }
-        }
         self.settle_memory(n);
         self.set_timer(n);
         if stops {
@@ -563,8 +552,13 @@ impl World {
             Output::Event(tribune_core::Event::TokenChanged(token)) => {
                 self.hosts[n].change_store(|it| it.retract(&Retraction::of_token(token)));
             }
-            Output::StopCheck { .. } | Output::Engine(_) | Output::Event(_) | Output::Stop => {}
+            Output::StopCheck { .. }
+            | Output::Engine(_)
+            | Output::Event(_)
+            | Output::Stop { .. } => {}
+            Output::SaveCache(job) => self.start_task(n, Task::SaveCache(job.encode(Vec::new()))),
             _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
+            Output::Hash(job) => self.schedule(n, self.now, HostEvent::Hashed(job.run())),
             Output::Send { to, message } => self.send_message(n, &to, message),
             Output::Probe { to, id, timeout } => self.probe_leader(n, &to, id, timeout),
             Output::Render(job) => {

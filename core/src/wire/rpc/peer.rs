@@ -66,6 +66,13 @@ pub struct Route<'a> {
     pub recipients: Group<&'a str>,
 }
 
+impl Route<'_> {
+    /// Whether this peer may send such a call or message.
+    pub fn admits(&self, peer: &Peer) -> bool {
+        peer.is_in(&self.senders)
+    }
+}
+
 /// How the agent at an address is related to its caller. Each kind may receive all that the previous one may.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Kinship {

@@ -5,7 +5,6 @@ use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Peer, Recipient, RpcError};
-use tribune_core::start::ShellInput;
 
 use super::request::http_request;
 use super::{Sent, World};
@@ -69,10 +68,7 @@ impl World {
         let clusters = self.agent(name).clusters().to_vec();
         let caller = self.hosts.get_mut(&self.callers[id.connection as usize].0).unwrap();
         if let Some(shell) = &mut caller.shell {
-            shell.agent.handle_shell(
-                self.now,
-                ShellInput::Handshake { address: address.into(), clusters },
-            );
+            shell.agent.handle(self.now, Input::Handshake { address: address.into(), clusters });
         }
     }
 

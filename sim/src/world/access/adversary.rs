@@ -52,7 +52,11 @@ impl World {
         let (agent, now) = self.hosts[n].stepping();
         // The shell answers forwarded requests, and a pool refuses unknown contents, so only the admission counts.
         if matches!(attack.call, Call::Forward(_) | Call::Exchange { .. } | Call::Keyring { .. }) {
-            let holds = agent.admits(&peer, &attack.call) == attack.is_permitted;
+            let route = attack.call.route();
+            let holds = route.admits(&peer) == attack.is_permitted;
+            if !route.admits(&peer) {
+                agent.handle(now, Input::Denied { peer, what: route.name });
+            }
             self.access
                 .checks
                 .require(holds, ("AC-6", "admissions of calls"), || format!("{attack:?}"));

@@ -7,7 +7,6 @@ use tribune_base::cbor;
 use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Kinship, Reply, RpcError};
-use tribune_core::start::ShellInput;
 
 use super::config::DATACENTERS;
 use super::transport::Traffic;
@@ -64,10 +63,7 @@ impl World {
         if let Some(clusters) = self.machine(to).agent().map(|it| it.clusters().to_vec())
             && let Some(Host { agent: Some(caller), shell, .. }) = self.hosts.get_mut(n)
         {
-            caller.handle_shell(
-                shell.now,
-                ShellInput::Handshake { address: address.into(), clusters },
-            );
+            caller.handle(shell.now, Input::Handshake { address: address.into(), clusters });
         }
         if self.kinship(n, to) < call.kinship() {
             return self.fail_call(id, RpcError::Unsent, RESET);

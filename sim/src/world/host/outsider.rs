@@ -242,7 +242,7 @@ impl World {
                     self.send(n, to, Traffic::Message(id, Box::new(message)));
                 }
             }
-            Output::Stop => self.on_outsider_refused(n),
+            Output::Stop { .. } => self.on_outsider_refused(n),
             _ => {}
         }
     }

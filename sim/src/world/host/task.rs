@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::start::ShellInput;
 use tribune_core::{Input, RenderJob, View};
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
 use tribune_raft::SnapshotMeta;
@@ -83,7 +82,7 @@ impl World {
             Task::SaveCache(bytes) => {
                 let len = self.disks[n].cache.insert(bytes).len();
                 return self.step(n, |world| {
-                    world.hosts[n].handle_shell(ShellInput::CacheSaved(Ok(len)));
+                    world.hosts[n].handle(Input::CacheSaved(Ok(len)));
                 });
             }
             Task::RunCheck(run) => Input::Checked { run, outcome: self.check_outcome(n) },

@@ -249,7 +249,7 @@ impl World {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{call:?}"));
                 let peer = self.peer(from, n);
                 if let Call::Forward(forward) = &*call
-                    && self.hosts[n].stepping().0.admits(&peer, &call)
+                    && call.route().admits(&peer)
                 {
                     return self.serve_agent(n, id, wait, forward);
                 }

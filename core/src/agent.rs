@@ -1,7 +1,6 @@
 //! One agent: its components, and the events that pass between them.
 
 mod access;
-mod cache;
 mod direct;
 mod findings;
 mod forward;
@@ -9,6 +8,7 @@ mod identity;
 mod leave;
 mod members;
 mod news;
+mod role;
 mod stats;
 mod timing;
 mod track;
@@ -29,19 +29,15 @@ use tribune_state::{Format, Snapshot, Store};
 
 use self::leave::Leave;
 use self::news::News;
+use self::role::Role;
 use self::timing::Timing;
-use crate::client::home::Home;
-use crate::client::lookups::Lookups;
-use crate::client::shared_query::SharedQueries;
-use crate::client::tokens::Tokens;
+use crate::client::Client;
 use crate::common::copies::Copies;
 use crate::common::files::Files;
-use crate::common::incarnation::ClientMoves;
 use crate::common::local::LocalSync;
 use crate::common::membership::Membership;
 use crate::common::membership::claims::Claims;
 use crate::common::membership::user_event::UserEvents;
-use crate::common::problems::Problems;
 use crate::contract::call::Call;
 use crate::contract::config::Config;
 use crate::contract::event::Event;
@@ -54,7 +50,6 @@ use crate::cx::calls::{CallResult, Origin, Target};
 use crate::cx::pending::{PendingOperatorCall, PendingRead, ServerRequest};
 use crate::cx::{Cx, TRAVEL_MAX};
 use crate::server::Server;
-use crate::server::recovery_check::RecoveryCheck;
 use crate::view::render::RequestId;
 use crate::view::{View, ViewVersion};
 use crate::wire::pool_kind::PoolKind;
@@ -71,25 +66,14 @@ pub struct Agent {
     membership: Membership,
     claims: Claims,
     copies: Copies,
-    recovery: RecoveryCheck,
-    home: Home,
-    /// The moves of a client agent.
-    moves: ClientMoves,
     backlog: identity::Backlog,
     events: UserEvents,
-    tokens: Tokens,
-    problems: Problems,
     news: News,
-    /// The local views of a client agent.
-    lookups: Lookups,
-    saving: cache::SavedCacheState,
-    shared_queries: SharedQueries,
     /// The services and checks of this agent.
     local: LocalSync,
     /// `None` until the agent leaves or stops.
     leave: Option<Leave>,
-    /// `None`: a client agent.
-    server: Option<Box<Server>>,
+    role: Role,
 }
 
 /// The data that an agent reads from its disk and its configuration when it starts.
@@ -135,7 +119,7 @@ impl Agent {
         if has_join_addresses {
             agent.expect_join_addresses();
         }
-        match (log, &mut agent.server) {
+        match (log, agent.role.server_mut()) {
             (LogState::Incomplete(lost), Some(server)) => {
                 server.consensus_mut().update(&mut agent.cx, |raft, _| raft.begin_repair(lost));
             }
@@ -145,7 +129,13 @@ impl Agent {
         if let Some(entropy) = entropy {
             agent.enable_receipts(entropy);
         }
-        let answers = cache.map(|it| agent.enable_cache(it));
+        let nearby = (&agent.membership, agent.local.services());
+        let answers = match (&mut agent.role, cache) {
+            (Role::Client(client), Some(it)) => {
+                Some(client.enable_cache(&mut agent.cx, nearby, it))
+            }
+            (Role::Server(_), _) | (_, None) => None,
+        };
         Started { agent, answers }
     }
 
@@ -167,34 +157,28 @@ impl Agent {
         cx.is_read_replica = is_read_replica;
         event.into_iter().for_each(|it| cx.event(Event::Format(it)));
         let identity = Files::take(&mut files);
-        let (home, moves) = (Home::new(&mut cx, &identity), ClientMoves::new(&mut cx, &identity));
+
         let mut local = LocalSync::new(cx.config(), (files, services, checks), seed, now);
-        let is_server = cx.config().server;
         let news = News::new(&cx, &store, &raft);
-        let server = is_server.then(|| {
-            Box::new(Server::new(&mut cx, &mut local, (store, raft), &identity, recover, seed))
-        });
-        let configured = cx.directory.member_address(cx.config().id.into());
-        let former =
-            if is_server { configured.and_then(|it| it.parse().ok()) } else { moves.address() };
+        let (role, former) = if cx.config().server {
+            let server = Server::new(&mut cx, &mut local, (store, raft), &identity, recover, seed);
+            let configured = cx.directory.member_address(cx.config().id.into());
+            (Role::Server(server.into()), configured.and_then(|it| it.parse().ok()))
+        } else {
+            let client = Client::new(&mut cx, &identity);
+            let former = client.moves.address();
+            (Role::Client(client.into()), former)
+        };
         let mut this = Self {
             copies: Copies::new(&cx, Rng::stream(seed, "run").draw(), former),
-            recovery: RecoveryCheck::default(),
-            home,
-            moves,
             backlog: identity::Backlog::default(),
             membership: Membership::new(&cx, pool_seeds),
             claims: Claims::default(),
             events: UserEvents::default(),
-            tokens: Tokens::default(),
-            problems: Problems::default(),
             news,
-            lookups: Lookups::default(),
-            saving: cache::SavedCacheState::default(),
-            shared_queries: SharedQueries::default(),
             local,
             leave: None,
-            server,
+            role,
             cx,
         };
         if this.cx.acl().is_explicit {
@@ -214,7 +198,7 @@ impl Agent {
             Timing::WhileActing | Timing::AtOnce => self.cx.advance(now),
             Timing::BetweenSteps => {}
         }
-        let Self { cx, membership, local, server, .. } = self;
+        let Self { cx, membership, local, role, .. } = self;
         match input {
             Input::Request { id, call, wait_max, order } => self.request(id, call, wait_max, order),
             Input::Cancel(id) => self.cancel(id),
@@ -222,11 +206,11 @@ impl Agent {
             Input::DnsUsed => cx.is_dns_used = true,
             Input::Packet { pool, from, packet } => {
                 membership.on_packet(now, pool, from, packet);
-                if server.is_none() {
-                    self.lookups.on_packet(cx, (membership, local.services()));
+                if let Role::Client(client) = role {
+                    client.lookups.on_packet(cx, (membership, local.services()));
                 }
             }
-            Input::KeyringExecuted { pool, id, outcome } => match server {
+            Input::KeyringExecuted { pool, id, outcome } => match role.server_mut() {
                 Some(server) => server.on_keyring_executed(cx, membership, (pool, id), outcome),
                 None => membership.on_keyring_executed(now, pool, id, outcome),
             },
@@ -236,7 +220,7 @@ impl Agent {
                 membership.set_security(now, &security);
                 cx.set_security(*security);
             }
-            Input::Checked { run, outcome } => match server {
+            Input::Checked { run, outcome } => match role.server_mut() {
                 Some(server) if run.is_external() => server.checked(cx, membership, run, &outcome),
                 _ => local.checked(now, run, outcome),
             },
@@ -245,12 +229,8 @@ impl Agent {
             Input::SaveFailed(reason) => local.save_error = Some(reason),
             Input::Stop => self.stop(),
             Input::WallClock(wall) => self.on_wall_clock(now, wall),
-            Input::Handshake { address, clusters } => self.home.on_handshake(cx, address, clusters),
             Input::Denied { peer, what } => cx.on_denied(peer, what),
             Input::ListLimit(len_max) => local.list_len_max = len_max,
-            Input::Missed(services) => self.lookups.on_missed(services),
-            Input::AnswersChanged(change) => self.saving.on_answers_changed(change),
-            Input::CacheSaved(result) => self.end_cache_save(result),
             input @ (Input::Unchanged { .. }
             | Input::Rendered(_)
             | Input::Message { .. }
@@ -262,15 +242,18 @@ impl Agent {
             | Input::Probed(..)
             | Input::Damaged(_)
             | Input::Hashed(_)
+            | Input::Handshake { .. }
+            | Input::Missed(_)
+            | Input::AnswersChanged(_)
+            | Input::CacheSaved(_)
             | Input::SnapshotDamaged { .. }
             | Input::Persisted(_)
             | Input::NoSpace(_)
             | Input::Space
-            | Input::SnapshotSaved { .. }) => {
-                if let Some(server) = server {
-                    server.handle(cx, local, input);
-                }
-            }
+            | Input::SnapshotSaved { .. }) => match role {
+                Role::Server(server) => server.handle(cx, local, input),
+                Role::Client(client) => client.handle(cx, input),
+            },
         }
     }
 
@@ -279,11 +262,10 @@ impl Agent {
         if !self.cx.follow_clock(now, wall) {
             return;
         }
-        if let Some(server) = &mut self.server {
-            return server.on_clock_set(&mut self.cx, &mut self.membership);
+        match &mut self.role {
+            Role::Server(server) => server.on_clock_set(&mut self.cx, &mut self.membership),
+            Role::Client(client) => client.on_clock_set(&self.cx),
         }
-        self.lookups.follow_clock(&self.cx);
-        self.saving.on_clock_set();
     }
 
     /// Handles all timeouts that are due at `now`.
@@ -293,8 +275,8 @@ impl Agent {
         if !self.is_acting() {
             return self.cx.handle_call_timeout();
         }
-        let Self { cx, membership, events, local, leave, server, .. } = self;
-        if let Some(server) = server {
+        let Self { cx, membership, events, local, leave, role, .. } = self;
+        if let Role::Server(server) = role {
             server.handle_raft_timeout(cx);
         }
         local.handle_timeout(now);
@@ -310,13 +292,9 @@ impl Agent {
             }
         }
         events.handle_timeout(cx);
-        if let Some(server) = server {
-            server.handle_timeout(cx, membership, local, leave.is_some());
-        } else {
-            self.moves.handle_timeout(cx, local);
-            self.home.handle_timeout(cx, membership);
-            self.lookups.handle_timeout(cx);
-            self.shared_queries.handle_timeout(cx);
+        match role {
+            Role::Server(server) => server.handle_timeout(cx, membership, local, leave.is_some()),
+            Role::Client(client) => client.handle_timeout(cx, membership, local),
         }
         self.advance_leave();
     }
@@ -327,16 +305,9 @@ impl Agent {
             return self.cx.poll_call_timeout().min(self.copies.poll_timeout());
         }
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
-        let role = match &self.server {
-            Some(server) => server.poll_timeout(),
-            None => self
-                .lookups
-                .poll_timeout()
-                .min(self.shared_queries.poll_timeout())
-                .min(self.moves.poll_timeout())
-                .min(self.home.poll_timeout())
-                .min(self.poll_cache_timeout())
-                .min(self.tokens.poll_timeout(&self.cx)),
+        let role = match &self.role {
+            Role::Server(server) => server.poll_timeout(),
+            Role::Client(client) => client.poll_timeout(&self.cx),
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
         let pools = pools.min(self.claims.poll_timeout());
@@ -353,22 +324,25 @@ impl Agent {
     pub fn poll_output(&mut self) -> Option<Output> {
         if !self.cx.has_output() && self.cx.take_unsettled() {
             self.settle();
-            if let Some(server) = &self.server {
+            if let Role::Server(server) = &self.role {
                 server.check_invariants(&self.cx);
             }
         }
         let mut output = self.cx.pop_output().or_else(|| self.poll_job())?;
-        if let Output::Stop { cache, .. } = &mut output {
-            *cache = self.last_cache_job().map(Box::new);
+        if let (Output::Stop { cache, .. }, Role::Client(client)) = (&mut output, &mut self.role) {
+            *cache = client.last_cache_job(&self.cx, self.local.services()).map(Box::new);
         }
         Some(output)
     }
 
     /// The next work for another thread.
     fn poll_job(&mut self) -> Option<Output> {
-        match &mut self.server {
-            Some(server) => server.poll_hash_job().map(|it| Output::Hash(it.into())),
-            None => self.due_cache_job().map(|it| Output::SaveCache(it.into())),
+        let is_acting = self.is_acting();
+        match &mut self.role {
+            Role::Server(server) => server.poll_hash_job().map(|it| Output::Hash(it.into())),
+            Role::Client(client) => client
+                .due_cache_job(&self.cx, self.local.services(), is_acting)
+                .map(|it| Output::SaveCache(it.into())),
         }
     }
 
@@ -388,7 +362,7 @@ impl Agent {
         let mut any = self.advance_writes();
         self.follow_stored_mode();
         self.announce();
-        while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
+        while let Some(output) = self.role.server_mut().and_then(Server::poll_raft) {
             if matches!(output, raft::Output::Send { .. }) && self.withholds_raft_messages() {
                 continue;
             }
@@ -396,17 +370,16 @@ impl Agent {
             let is_passed_on =
                 matches!(output, raft::Output::Persist(_) | raft::Output::Send { .. });
             any |= !is_passed_on || self.leave.is_some();
-            let Self { cx, membership, local, server, .. } = self;
-            if let Some(server) = server {
-                server.on_raft(cx, membership, local, output);
+            if let Role::Server(server) = &mut self.role {
+                server.on_raft(&mut self.cx, &mut self.membership, &mut self.local, output);
             }
             self.advance_leave();
         }
         while let Some(request) = self.local.poll(&mut self.cx) {
             any = true;
-            match &mut self.server {
-                Some(server) => server.sync(&mut self.cx, &mut self.local, request),
-                None => self.local.call_server(&mut self.cx, request),
+            match &mut self.role {
+                Role::Server(server) => server.sync(&mut self.cx, &mut self.local, request),
+                Role::Client(_) => self.local.call_server(&mut self.cx, request),
             }
         }
         for pool in [PoolKind::Lan, PoolKind::Wan] {
@@ -415,7 +388,7 @@ impl Agent {
                 self.on_pool_event(pool, event);
             }
         }
-        if let Some(server) = &mut self.server {
+        if let Role::Server(server) = &mut self.role {
             any |= server.review_servers(&mut self.cx, &mut self.membership, &mut self.local);
             any |= server.advance_locks(&mut self.cx);
             server.repeat_early_comparison(&self.cx, &mut self.local);
@@ -425,10 +398,8 @@ impl Agent {
             any = true;
             self.on_call_result(result);
         }
-        if self.server.is_none() {
-            self.lookups.advance(&mut self.cx, (&self.membership, self.local.services()));
-            self.tokens.advance(&mut self.cx);
-            self.review_restored_tokens();
+        if let Role::Client(client) = &mut self.role {
+            client.advance(&mut self.cx, &self.membership, &self.local);
             any |= self.cx.has_call_result();
         }
         any
@@ -436,14 +407,14 @@ impl Agent {
 
     /// Announces in the member tags what has changed about this agent.
     fn announce(&mut self) {
-        if let Some(server) = &mut self.server {
-            let leaves = self.leave.as_ref().is_some_and(Leave::is_permanent);
-            server.announce(&mut self.cx, &mut self.membership, leaves);
-            self.news.follow(&self.cx, server, &mut self.membership, &mut self.local);
-        } else if self.leave.is_none() {
-            self.problems.announce(&self.cx, &mut self.membership, self.local.services(), |it| {
-                self.tokens.status(it)
-            });
+        let Self { cx, membership, local, leave, role, .. } = self;
+        match role {
+            Role::Server(server) => {
+                server.announce(cx, membership, leave.as_ref().is_some_and(Leave::is_permanent));
+                self.news.follow(cx, server, membership, local);
+            }
+            Role::Client(client) if leave.is_none() => client.announce(cx, membership, local),
+            Role::Client(_) => {}
         }
     }
 
@@ -471,7 +442,7 @@ impl Agent {
         wait_max: Option<Duration>,
         order: WriteOrder,
     ) {
-        let Self { cx, membership, events, local, server, .. } = self;
+        let Self { cx, membership, events, local, role, .. } = self;
         let result = match call {
             Call::Write(write) => return self.write(id, write, None, wait_max),
             Call::Tracked(write, mark) => return self.write(id, write, Some(mark), wait_max),
@@ -484,18 +455,18 @@ impl Agent {
                 let call = PendingOperatorCall { call, pretty, request, leader_deadline };
                 return self.start_request(id, ServerRequest::OperatorCall(call));
             }
-            Call::Lock(call) if let Some(server) = server => {
+            Call::Lock(call) if let Role::Server(server) = role => {
                 return server.wait_for_lock(cx, id, (call, None), wait_max);
             }
-            Call::TrackedLock(call, mark) if let Some(server) = server => {
+            Call::TrackedLock(call, mark) if let Role::Server(server) = role => {
                 return server.wait_for_lock(cx, id, (call, Some(mark)), wait_max);
             }
-            Call::Lock(_) | Call::TrackedLock(..) => Err(Error::NotReady),
+
             Call::Confirm(token) => return self.confirm(id, token, wait_max),
             Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
             Call::Agent(AgentCall::Leave, caller) => return self.leave(id, &caller),
             Call::Agent(call, caller) => {
-                let server = server.as_deref();
+                let server = role.server();
                 return local.call(cx, id, call, &caller, order, |cx, it| {
                     facts(cx, membership, server, it)
                 });
@@ -507,12 +478,14 @@ impl Agent {
             }
             Call::Events(list) => return events.list(cx, id, list),
             Call::Forward { forward, wait } => return self.forward(id, forward, wait),
-            Call::LookUp(_) if server.is_some() => Err(Error::NotReady),
-            Call::LookUp(lookup) => return self.lookups.look_up(cx, id, *lookup),
-            Call::Keyring(call) if let Some(server) = server => {
+            Call::LookUp(lookup) if let Role::Client(client) = role => {
+                return client.lookups.look_up(cx, id, *lookup);
+            }
+            Call::Keyring(call) if let Role::Server(server) = role => {
                 return membership.query_keyring(cx, server.store().view(), id, call);
             }
             Call::Keyring(_) => Err(Error::ServersOnly),
+            Call::Lock(_) | Call::TrackedLock(..) | Call::LookUp(_) => Err(Error::NotReady),
             Call::NeedsRejoin { pool } => self.needs_rejoin(pool).map(Reply::NeedsRejoin),
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
             Call::Servers if cx.directory.take_shut_out() => Ok(Reply::Servers(Vec::new())),
@@ -535,23 +508,19 @@ impl Agent {
     }
 
     fn needs_rejoin(&self, pool: PoolKind) -> Result<bool, Error> {
-        let misses_servers = || match &self.server {
-            Some(server) => server.misses_servers(&self.cx),
-            None => self.cx.directory.are_silent(|name| {
-                let lan = self.membership.lan();
-                lan.doubts(self.cx.now(), name)
-                    || lan.member(name).is_some_and(|it| self.home.is_foreign(&self.cx, it.addr))
-            }),
+        let misses_servers = || match &self.role {
+            Role::Server(server) => server.misses_servers(&self.cx),
+            Role::Client(client) => client.misses_servers(&self.cx, &self.membership),
         };
         Ok(self.membership.is_alone(pool)? || pool == PoolKind::Lan && misses_servers())
     }
 
     /// Executes a request that needs the replicated state.
     fn start_request(&mut self, id: RequestId, request: ServerRequest) {
-        match &mut self.server {
-            Some(server) => server.start(&mut self.cx, &mut self.membership, id, request),
+        match &mut self.role {
+            Role::Server(server) => server.start(&mut self.cx, &mut self.membership, id, request),
             // A client agent forwards these requests before they get here.
-            None => self.cx.fail(id, Error::NotReady),
+            Role::Client(_) => self.cx.fail(id, Error::NotReady),
         }
     }
 
@@ -559,19 +528,18 @@ impl Agent {
     fn cancel(&mut self, id: RequestId) {
         let id = self.cx.own_writes.as_mut().and_then(|it| it.remove(id)).unwrap_or(id);
         self.cx.pending.take(id);
-        self.shared_queries.cancel(&mut self.cx, id);
-        self.lookups.cancel(id);
         self.events.cancel(id);
         self.membership.cancel(id);
-        if let Some(server) = &mut self.server {
-            server.cancel(id);
+        match &mut self.role {
+            Role::Server(server) => server.cancel(id),
+            Role::Client(client) => client.cancel(&mut self.cx, id),
         }
     }
 
     /// Executes a call of another agent. Client agents answer only members of their pool.
     fn on_call(&mut self, id: IncomingId, peer: &Peer, call: rpc::Call) {
-        let Self { cx, membership, server, .. } = self;
-        let result = match (call, server) {
+        let Self { cx, membership, role, .. } = self;
+        let result = match (call, role.server_mut()) {
             (call, _) if !cx.admits(peer, call.route()) => Err(RpcError::Denied),
             (rpc::Call::Keyring { pool, query }, _) => membership.keyring_operation(pool, query),
             (rpc::Call::Exchange { pool, from, payload }, _) => {
@@ -594,11 +562,14 @@ impl Agent {
     fn on_call_result(&mut self, ended: CallResult) {
         let CallResult { origin, target, result, was_slow } = ended;
         let is_answer = result.as_ref().err().is_none_or(|it| it.is_final());
-        if is_answer && matches!(target, Target::AnyServer | Target::Server(_)) {
-            self.saving.allow_saves();
+        let Self { cx, membership, local, leave, role, .. } = self;
+        if let Role::Client(client) = role
+            && is_answer
+            && matches!(target, Target::AnyServer | Target::Server(_))
+        {
+            client.saving.allow_saves();
         }
-        let Self { cx, membership, local, leave, server, .. } = self;
-        match (origin, server) {
+        match (origin, role) {
             (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),
             (Origin::Exchange(pool, id), _) => {
                 membership.exchanged(cx.now(), pool, id, result.ok());
@@ -614,43 +585,25 @@ impl Agent {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
                 Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
             },
-            (Origin::Token(question), _) => {
-                let response = result
-                    .and_then(rpc::Reply::into_response)
-                    .map_err(|it| cx.client_error(&target, it));
-                self.tokens.on_response(cx, question, response);
-            }
-            (Origin::TokenWatch(it), _) => self.tokens.on_watched(cx, it, result),
-            (Origin::Findings(name), _) => self.problems.on_reply(&name, result.ok()),
-            (Origin::Sync(id), _) => {
-                match &result {
-                    Ok(rpc::Reply::Committed(all)) if let [Ok(it)] = &all[..] => {
-                        self.lookups.on_write(cx.now(), it.index);
-                    }
-                    Ok(_) | Err(_) => self.lookups.on_answer(None),
-                }
-                local.on_sync_result(cx, id, result);
-            }
-            (Origin::Poll(it), _) => {
-                self.lookups.on_result(cx, (membership, local.services()), it, result);
-            }
-            (Origin::ReadCatalog(id), _) => {
-                if result.is_ok() {
-                    self.moves.on_served(cx, local);
-                }
-                local.on_catalog_result(cx, id, result);
-            }
             (Origin::Removal, _) => {
                 if let Some(leave) = leave {
                     leave.on_removal(cx, result.and_then(rpc::Reply::into_response));
                 }
                 self.advance_leave();
             }
-            (origin, Some(server)) => {
+            (Origin::Findings(name), Role::Server(server)) => {
+                server.on_findings(&name, result.ok());
+            }
+            (Origin::Sync(id), Role::Server(_)) => local.on_sync_result(cx, id, result),
+            (Origin::ReadCatalog(id), Role::Server(_)) => local.on_catalog_result(cx, id, result),
+            (origin, Role::Server(server)) => {
                 let ended = CallResult { origin, target, result, was_slow };
                 server.on_call_result(cx, membership, local, ended);
             }
-            (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
+            (origin, Role::Client(client)) => {
+                let ended = CallResult { origin, target, result, was_slow };
+                client.on_call_result(cx, membership, local, ended);
+            }
         }
     }
 
@@ -671,7 +624,7 @@ impl Agent {
 
     fn advance_leave(&mut self) {
         if let Some(leave) = &mut self.leave {
-            let consensus = self.server.as_mut().map(|it| it.consensus_mut());
+            let consensus = self.role.server_mut().map(Server::consensus_mut);
             leave.advance(&mut self.cx, &mut self.membership, consensus);
         }
         self.leave.take_if(|it| it.has_failed());
@@ -679,16 +632,16 @@ impl Agent {
 
     /// Whether other agents should call another server.
     fn is_leaving(&self) -> bool {
-        self.leave.is_some() || self.server.as_ref().is_some_and(|it| it.raft().is_halted())
+        self.leave.is_some() || self.role.server().is_some_and(|it| it.raft().is_halted())
     }
 
     /// The version of the [view](Self::view). It changes whenever the view does.
     pub fn version(&self) -> ViewVersion {
-        let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
+        let version = self.role.server().map(Server::version).unwrap_or_default();
         ViewVersion {
             coordinates: self.cx.directory.coordinates_version(),
             security: self.cx.security_version(),
-            local_views: self.lookups.version(),
+            local_views: self.role.client().map_or(0, |it| it.lookups.version()),
             is_leaving: self.is_leaving(),
             has_cluster: self.cx.origin.is_some(),
             orders_writes: self.cx.servers_order_writes(),
@@ -698,7 +651,7 @@ impl Agent {
 
     /// A snapshot of the agent, from which other threads answer requests.
     pub fn view(&self) -> View {
-        let (cx, server) = (&self.cx, self.server.as_deref());
+        let (cx, server) = (&self.cx, self.role.server());
         View {
             context: Arc::clone(&cx.config().context),
             is_server: server.is_some(),
@@ -709,7 +662,7 @@ impl Agent {
             snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),
             expired_changes: server.map(Server::expired_changes).unwrap_or_default(),
             logged: self.news.logged().cloned(),
-            local_views: if server.is_some() { None } else { self.lookups.shown(cx) },
+            local_views: self.role.client().and_then(|it| it.lookups.shown(cx)),
             freshness: server.map(Server::freshness).unwrap_or_default(),
             tls: cx.security().tls,
             exclusion: self.news.exclusion(cx, server),
@@ -733,7 +686,7 @@ impl Agent {
     /// The ids that this server's cluster has had, the current one last. Client agents have only an
     /// [origin](Self::origin). A server has none until it has decided whether its recovery begins.
     pub fn clusters(&self) -> &[ClusterId] {
-        let server = self.server.as_ref().filter(|_| !self.recovery.is_open());
+        let server = self.role.server().filter(|it| !it.is_recovery_open());
         server.map_or(&[], |it| &it.raft().configuration().clusters)
     }
 }

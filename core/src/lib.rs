@@ -1,53 +1,37 @@
 //! One agent as a pure state machine that composes all protocols.
 //!
-//! This crate is a part of the `tribune` binary, and not meant for other programs.
+//! [`Agent`] is a server or a client agent, and the shell drives both in the same way. The agent reads no clock and no
+//! source of randomness, uses no file and no socket, starts no thread and never waits.
 //!
-//! [`Agent`] is a server or a client agent. The shell drives both in the same way: it hands the agent one
-//! input and executes all consequences, in a fixed order. The agent reads no clock and no source of
-//! randomness, uses no file and no socket, starts no thread and never waits.
+//! # The contract
 //!
-//! ```text
-//!   handle(now, input) ────┐                  ┌─> Persist, Send      (the log, other agents)
-//!   handle_timeout(now) ───┼──> [  Agent   ] ─┼─> Reply, Render      (clients)
-//!                          │     membership   ├─> RunCheck, Save     (this machine)
-//!                          │     local        ├─> SaveSnapshot, ForgetLog
-//!                          │     server       ├─> Packet             (the gossip pools)
-//!                          │                  └─> Event              (operators)
-//! ```
+//! After [`Agent::start`], three methods change an agent:
 //!
-//! # The contract with the caller
+//! 1. [`Agent::handle`] takes an [`Input`]. `now` never goes back.
+//! 2. [`Agent::handle_timeout`] is due at [`Agent::poll_timeout`].
+//! 3. After any number of these, drain [`Agent::poll_output`]. Inputs that are passed in together share their
+//!    consequences: one log batch, and one message to each peer.
 //!
-//! 1. After any number of inputs, drain [`Agent::poll_output`] until it returns `None`. Inputs that are
-//!    passed in together share their consequences: one log batch, and one message to each peer.
-//! 2. Outputs are independent of each other: execute them in any order and in parallel.
-//! 3. After a drain that changed [`Agent::version`], publish [`Agent::view`] before any reply leaves, so
-//!    that a client sees its own write in its next read.
-//! 4. `now` never goes back.
-//! 5. Report the result of every output that has one as an input. If the result never comes, the shell must
-//!    have crashed.
-//! 6. After executing the outputs, drain `Agent::poll_job`. `shell.rs` has these jobs, the settings of a start, and
-//!    further inputs.
+//! If the drain has changed [`Agent::version`], publish [`Agent::view`] before any reply leaves, so that a client sees
+//! its own write in its next read. Then execute each [`Output`], in any order and in parallel. Report its result as an
+//! input. If the result never comes, the shell must have crashed.
 //!
-//! # How requests travel
+//! # The layers
 //!
-//! Each request has an [`Exchange`](request::Exchange), which the task of its connection drives. It answers most reads
-//! from the view that the agent publishes after each step. Everything else is a [`Call`] to the
-//! agent's thread: a write is proposed, made durable together with all others that wait, applied, and
-//! replied to; a blocking query becomes an entry in a map with a deadline. The exchange makes the response of
-//! the agent's [`Reply`].
+//! | Folder | Its job | Imports |
+//! | --- | --- | --- |
+//! | `wire` | what agents say to each other | nothing |
+//! | [`view`] | what other threads read | `wire` |
+//! | `contract` | what the shell and the agent exchange | those two |
+//! | [`request`] | carries one request, outside the agent | the first three |
+//! | [`background`] | joins, keys and certificates, outside the agent | the first three |
+//! | `cx` | the context of a step: time, outputs, waiting clients and calls | the first three |
+//! | `common` | the components of both roles | the first three, `cx` |
+//! | `server` | consensus and the replicated state | the first three, `cx`, `common` |
+//! | `client` | the views, tokens and saved cache of a client agent | the same |
+//! | `agent` | passes events between the components | all but `request` and `background` |
 //!
-//! A follower sends writes to the leader, all queued ones in one message, and answers reads
-//! itself: it asks the leader for the commit index, once for all waiting reads, and answers when it has
-//! applied that entry. A client agent answers DNS and stale reads from its [local views](subscription). It
-//! forwards other requests to one server, and to another one if that fails. A request for another datacenter goes to the nearest server there. The
-//! receiver answers a forwarded request by the same steps.
-//!
-//! # Where to start reading
-//!
-//! [`Agent::handle`] dispatches all inputs. Each component owns its fields: `membership` has the gossip
-//! pools, `local` the services and checks of this agent, `server` consensus and the replicated state, and
-//! `client` the views of a client agent. What all of them use, such as the clients that wait for a reply, is
-//! in `cx`. [`rpc`] has the calls between agents, and [`admission`] decides what happens under overload.
+//! Start reading at [`Agent::handle`], or at [`request`] for the way of a request.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,19 @@
 //! The request path: what an agent does with the request of a client.
 //!
-//! An [`Exchange`] carries a request to its response, with its memory, its restarts and its fallback. Clients, the
-//! requests that other agents forward, and the simulators all drive it. A DNS question has a smaller [one](dns::Exchange).
+//! Each request has an [`Exchange`], which the task of its connection drives. It answers most reads
+//! from the view that the agent publishes after each step. Everything else is a [`Call`] to the
+//! agent's thread: a write is proposed, made durable together with all others that wait, applied, and
+//! replied to; a blocking query becomes an entry in a map with a deadline. The exchange makes the response of
+//! the agent's [`Reply`](crate::Reply).
+//!
+//! A follower sends writes to the leader, all queued ones in one message, and answers reads
+//! itself: it asks the leader for the commit index, once for all waiting reads, and answers when it has
+//! applied that entry. A client agent answers DNS and stale reads from its [local views](crate::subscription). It
+//! forwards other requests to one server, and to another one if that fails. A request for another datacenter goes to the nearest server there. The
+//! receiver answers a forwarded request by the same steps.
+//!
+//! Clients, the requests that other agents forward, and the simulators all drive an exchange. A DNS question has a smaller
+//! [one](dns::Exchange).
 //!
 //! Each evaluation of a request is one pure [step](Arrival::step):
 //!

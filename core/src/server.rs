@@ -10,6 +10,7 @@ mod anti_entropy;
 mod availability;
 mod bootstrap;
 mod change_expiry;
+mod client_problems;
 mod comparison;
 pub(crate) mod consensus;
 mod contact;
@@ -26,6 +27,7 @@ mod lock;
 mod members;
 mod moves;
 mod operator;
+mod own_moves;
 mod planted;
 mod primaries;
 mod publisher;
@@ -41,6 +43,7 @@ mod write;
 use std::sync::Arc;
 
 use tribune_acl::{Access, Caller, Resource, Visibility};
+use tribune_api::diagnosis::Finding;
 use tribune_api::kv::LockWait;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
@@ -51,10 +54,13 @@ use tribune_state::Store;
 use tribune_state::acl::Revision;
 use tribune_state::receipt::Mark;
 
+use self::client_problems::ClientProblems;
+use self::own_moves::ServerMoves;
+use self::recovery_check::RecoveryCheck;
 use crate::common::files::Files;
-use crate::common::incarnation::ServerMoves;
 use crate::common::local::LocalSync;
 use crate::common::membership::Membership;
+use crate::common::strangers::Strangers;
 use crate::contract::input::Input;
 use crate::contract::output::Output;
 use crate::cx::Cx;
@@ -105,6 +111,9 @@ pub(crate) struct Server {
     first_last: LogId,
     /// The greatest end that the log has had since. A new leader can replace that end by older entries.
     greatest_last: LogId,
+    recovery: RecoveryCheck,
+    pub(crate) strangers: Strangers,
+    client_problems: ClientProblems,
     halt: Halt,
     generations: Generations,
     split: Split,
@@ -138,6 +147,9 @@ impl Server {
             own_moves: ServerMoves::new(cx, files, consensus.raft(), local),
             first_last: consensus.raft().last(),
             greatest_last: consensus.raft().last(),
+            recovery: RecoveryCheck::default(),
+            strangers: Strangers::default(),
+            client_problems: ClientProblems::default(),
             halt: Halt::new(cx, files, &mut consensus, local),
             generations: Generations::new(cx, files),
             split,
@@ -200,7 +212,27 @@ impl Server {
                     leadership.compare_members_at(cx.now());
                 }
             }
-            input => unreachable!("all agents handle {input:?} in the same way"),
+            Input::Handshake { .. }
+            | Input::Missed(_)
+            | Input::AnswersChanged(_)
+            | Input::CacheSaved(_) => {}
+            Input::Request { .. }
+            | Input::Cancel(_)
+            | Input::Tolerated(_)
+            | Input::DnsUsed
+            | Input::Packet { .. }
+            | Input::KeyringExecuted { .. }
+            | Input::Response { .. }
+            | Input::Call { .. }
+            | Input::Checked { .. }
+            | Input::Engine(_)
+            | Input::Saved(_)
+            | Input::SaveFailed(_)
+            | Input::Security(_)
+            | Input::WallClock(_)
+            | Input::Denied { .. }
+            | Input::ListLimit(_)
+            | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
         }
     }
 
@@ -551,6 +583,22 @@ impl Server {
     /// [`View::expired_changes`](crate::View::expired_changes)
     pub(crate) const fn expired_changes(&self) -> Index {
         self.change_expiry.expired()
+    }
+
+    /// What this server knows of other clusters, of its recovery and of its client agents.
+    pub(crate) fn findings_of_others(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+    ) -> Vec<Finding> {
+        let mut findings = self.strangers.findings(cx, membership, |_| false);
+        findings.extend(self.recovery.finding(cx.now()));
+        findings.extend(self.client_problems.of_clients(cx, membership));
+        findings
+    }
+
+    pub(crate) fn on_findings(&mut self, node: &str, reply: Option<rpc::Reply>) {
+        self.client_problems.on_reply(node, reply);
     }
 
     /// The part of the version of a view that only a server has.

@@ -6,6 +6,7 @@ use tribune_base::time::Duration;
 use tribune_gossip::{Member, Status};
 
 use super::Agent;
+use super::role::Role;
 use crate::contract::event::Event;
 use crate::cx::pending::{PendingRead, ServerRequest};
 use crate::view::render::RequestId;
@@ -19,8 +20,8 @@ impl Agent {
         token: Option<Digest>,
         wait_max: Option<Duration>,
     ) {
-        if self.server.is_none() {
-            return self.tokens.resolve(&mut self.cx, id, token);
+        if let Role::Client(client) = &mut self.role {
+            return client.tokens.resolve(&mut self.cx, id, token);
         }
         let confirmation = PendingRead::confirmation(&self.cx, wait_max);
         self.start_request(id, ServerRequest::Read(confirmation));
@@ -58,7 +59,7 @@ impl Agent {
 
     /// Turns on access control as far as the tags of a server require.
     fn follow(&self, member: &Member, settings: &mut Settings) {
-        let is_client = self.server.is_none();
+        let is_client = self.role.client().is_some();
         match member.tags.get(MODE_TAG).map(|it| &**it) {
             Some(CLOSED)
                 if !settings.is_explicit && (is_client || settings.own_mode() == Mode::Off) =>
@@ -82,7 +83,7 @@ impl Agent {
     }
 
     fn is_enforced_by_other_servers(&self) -> bool {
-        let Some(server) = &self.server else { return false };
+        let Some(server) = self.role.server() else { return false };
         let (raft, state) = (server.raft(), self.news.access(server));
         if !state.has_acl() && state.founded().is_none() {
             // A new server can forward writes before it has the state.
@@ -104,14 +105,17 @@ impl Agent {
         if new.is_closed() && !new.is_explicit && !self.cx.acl().is_closed() {
             self.cx.event(Event::AclAdopted);
         }
-        if self.server.is_none() && new.is_on() && !self.cx.acl().is_on() {
+        if let Role::Client(client) = &mut self.role
+            && new.is_on()
+            && !self.cx.acl().is_on()
+        {
             self.cx.event(Event::TokenChanged(None));
-            self.saving.allow_saves();
+            client.saving.allow_saves();
         }
         *self.cx.acl_mut() = new;
         self.backlog.outdate();
         self.local.on_tokens_changed(&self.cx);
-        if let Some(server) = &mut self.server {
+        if let Role::Server(server) = &mut self.role {
             self.local.set_permissive(self.cx.acl().mode == Mode::Permissive);
             server.on_acl_settings(&mut self.cx, &mut self.membership);
         }

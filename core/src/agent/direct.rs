@@ -8,6 +8,7 @@ use tribune_raft as raft;
 use tribune_state::Store;
 
 use super::Agent;
+use super::role::Role;
 use crate::cx::calls::Origin;
 use crate::server::Server;
 use crate::view::render::RequestId;
@@ -15,7 +16,7 @@ use crate::wire::rpc::CallId;
 
 impl Agent {
     fn server(&self) -> &Server {
-        self.server.as_ref().expect("the agent is a client agent")
+        self.role.server().expect("the agent is a client agent")
     }
 
     /// The Raft state of this server.
@@ -51,7 +52,7 @@ impl Agent {
         change: raft::Change,
     ) -> Result<(), raft::ChangeError> {
         self.cx.advance(now);
-        let server = self.server.as_mut().expect("the agent is a client agent");
+        let server = self.role.server_mut().expect("the agent is a client agent");
         server.consensus_mut().change(&mut self.cx, change).map(drop)
     }
 
@@ -70,13 +71,13 @@ impl Agent {
         to: Option<ServerId>,
     ) -> Result<(), raft::TransferError> {
         self.cx.advance(now);
-        let server = self.server.as_mut().expect("the agent is a client agent");
+        let server = self.role.server_mut().expect("the agent is a client agent");
         server.consensus_mut().update(&mut self.cx, |raft, now| raft.transfer(now, to))
     }
 
     /// Tells a running server that its log is [incomplete](crate::start::LogState::Incomplete).
     pub fn begin_repair(&mut self, lost: LogId) {
-        if let Some(server) = &mut self.server {
+        if let Role::Server(server) = &mut self.role {
             server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair(lost));
         }
     }

@@ -5,6 +5,7 @@ use tribune_api::agent::Stats;
 use tribune_api::diagnosis::{self, Finding, Severity};
 
 use super::Agent;
+use super::role::Role;
 use crate::agent::stats;
 use crate::common::problems;
 use crate::contract::reply::Reply;
@@ -13,21 +14,20 @@ impl Agent {
     /// The reply to [`Call::Stats`](crate::Call::Stats).
     pub(super) fn stats(&mut self) -> Reply {
         let mut findings = self.refusals();
-        findings.extend(self.cache_finding());
         findings.extend(self.incomplete_protections());
-        let Self { cx, membership, local, server, news, .. } = self;
-        findings.extend(self.home.findings(cx, membership));
+        let Self { cx, membership, local, role, news, .. } = self;
         findings.extend(self.copies.finding(cx.now()));
-        findings.extend(self.recovery.finding(cx.now()));
-        findings.extend(self.lookups.finding(cx));
         findings.extend(membership.lan().blocked_finding());
-        if let Some(server) = server {
-            findings.extend(server.findings(cx, membership));
-            findings.extend(self.problems.of_clients(cx, membership));
+        match role {
+            Role::Server(server) => {
+                findings.extend(server.findings(cx, membership));
+                findings.extend(server.findings_of_others(cx, membership));
+            }
+            Role::Client(client) => findings.extend(client.findings(cx, membership)),
         }
-        let views = self.lookups.stats(cx.now());
+        let views = role.client().map(|it| it.lookups.stats(cx.now())).unwrap_or_default();
         let stats =
-            stats::with_members(cx, membership, server.as_deref(), local.services(), (news, views));
+            stats::with_members(cx, membership, role.server(), local.services(), (news, views));
         Reply::Stats(Box::new(Stats { findings, ..stats }))
     }
 
@@ -42,7 +42,7 @@ impl Agent {
 
     /// The steps of a change to TLS or to access control at which no agent should stay.
     fn incomplete_protections(&self) -> impl Iterator<Item = Finding> {
-        let (node, is_server) = (&self.cx.config().name, self.server.is_some());
+        let (node, is_server) = (&self.cx.config().name, self.role.server().is_some());
         let permissive = (is_server && self.cx.acl().mode == Mode::Permissive).then(|| {
             let problem = format!("{node} and its client agents refuse no request, because acl.mode is \"permissive\".");
             let advice = "When the clients have their tokens, remove acl.mode and reload.";
@@ -52,9 +52,9 @@ impl Agent {
     }
 
     fn refusals(&self) -> Vec<Finding> {
-        let tokens = problems::refused_tokens(&self.cx, |token| match &self.server {
-            Some(server) => server.token_status(&self.cx, token),
-            None => self.tokens.status(token),
+        let tokens = problems::refused_tokens(&self.cx, |token| match &self.role {
+            Role::Server(server) => server.token_status(&self.cx, token),
+            Role::Client(client) => client.tokens.status(token),
         });
         tokens.into_iter().chain(problems::refused_rows(self.local())).collect()
     }

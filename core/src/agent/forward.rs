@@ -5,6 +5,7 @@ use tribune_api::http::Response;
 use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
+use super::role::Role;
 use crate::cx::calls::{Origin, Target};
 use crate::cx::pending::{Pending, ServerRequest};
 use crate::view::render::RequestId;
@@ -13,24 +14,20 @@ use crate::wire::rpc::{Call, Forward, Reply, Request, RpcError};
 impl Agent {
     /// Forwards a request that may block for `wait`.
     pub(super) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
-        let Self { cx, membership, server, shared_queries, lookups, .. } = self;
-        if server.is_none() {
-            self.tokens.on_forward(cx, &forward.request);
-        }
-        if let Request::Dns(_) = forward.request
-            && let Some(deadline) = lookups.deadline_of_questions(cx)
-        {
-            cx.pending.wait(id, Pending::Forwarded, Instant::NEVER);
-            return cx.call(
-                Call::Forward(forward),
-                Target::AnyServer,
-                Origin::Client(id),
-                deadline,
-            );
-        }
-        let unshared = match server {
-            Some(_) => Some(forward),
-            None => shared_queries.forward(cx, id, forward, wait),
+        let Self { cx, membership, role, .. } = self;
+        let unshared = match role {
+            Role::Server(_) => Some(forward),
+            Role::Client(client) => {
+                client.tokens.on_forward(cx, &forward.request);
+                if let Request::Dns(_) = forward.request
+                    && let Some(deadline) = client.lookups.deadline_of_questions(cx)
+                {
+                    cx.pending.wait(id, Pending::Forwarded, Instant::NEVER);
+                    let call = Call::Forward(forward);
+                    return cx.call(call, Target::AnyServer, Origin::Client(id), deadline);
+                }
+                client.shared_queries.forward(cx, id, forward, wait)
+            }
         };
         if let Some(forward) = unshared {
             cx.forward(id, forward, wait, |it| membership.address_of(it));
@@ -50,11 +47,12 @@ impl Agent {
         if let (Ok(response), Target::Datacenter(_)) = (&mut result, target) {
             response.committed = None;
         }
+        let Role::Client(client) = &mut self.role else { return self.pass_on(id, call, result) };
         match result.as_ref().map_or((None, None), |it| (it.committed, it.meta)) {
-            (Some(index), _) => self.lookups.on_write(self.cx.now(), index),
-            (None, meta) => self.lookups.on_answer(meta.map(|it| it.index)),
+            (Some(index), _) => client.lookups.on_write(self.cx.now(), index),
+            (None, meta) => client.lookups.on_answer(meta.map(|it| it.index)),
         }
-        let Some(mut batch) = self.shared_queries.on_result(&mut self.cx, id) else {
+        let Some(mut batch) = client.shared_queries.on_result(&mut self.cx, id) else {
             return self.pass_on(id, call, result);
         };
         // The later pieces of a long list belong to one client.
@@ -78,10 +76,10 @@ impl Agent {
         (target, was_slow): (&Target, bool),
         result: Result<Response, RpcError>,
     ) {
-        let Self { cx, server, .. } = self;
+        let Self { cx, role, .. } = self;
         // The client may have cancelled its request.
         let Some(pending) = cx.pending.take(id) else { return };
-        match (result, pending, server) {
+        match (result, pending, role.server_mut()) {
             (Ok(response), ..) => cx.reply(id, response),
             (Err(_), ..) if was_slow => cx.fail(id, Error::ReadTimeout),
             // The next leader may answer.

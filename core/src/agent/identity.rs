@@ -6,6 +6,7 @@ use tribune_base::id::ClusterId;
 use tribune_gossip::Sighting;
 
 use super::Agent;
+use super::role::Role;
 use crate::common::copies::Process;
 use crate::contract::call::Source;
 use crate::contract::input::Input;
@@ -51,7 +52,7 @@ impl Agent {
     /// Whether the agent handles its inputs. At a new address, it first asks whether it still runs at the former one.
     /// Before a recovery, it asks the other servers.
     pub const fn is_acting(&self) -> bool {
-        self.copies.may_act() && !self.recovery.is_open()
+        self.copies.may_act() && !matches!(self.role.server(), Some(it) if it.is_recovery_open())
     }
 
     /// Joins addresses from this source, or else those of an operator.
@@ -62,14 +63,18 @@ impl Agent {
         addrs: Vec<SocketAddr>,
         source: Option<Source>,
     ) {
-        let Self { cx, membership, home, .. } = self;
+        let Self { cx, membership, .. } = self;
         if pool == PoolKind::Wan || source == Some(Source::Stored) {
             return membership.join(cx, pool, id, addrs);
         }
         if source.is_some() {
             membership.set_join_addresses(&addrs);
         }
-        home.join(cx, membership, id, addrs, source.is_none());
+        if let Role::Client(client) = &mut self.role {
+            return client.home.join(cx, membership, id, addrs, source.is_none());
+        }
+        membership.set_told(&addrs);
+        membership.join(cx, pool, id, addrs);
     }
 
     pub(super) fn postpone(&mut self, input: Input) {
@@ -88,14 +93,12 @@ impl Agent {
     /// This process, for a comparison with another one of its node.
     fn process(&self) -> Process {
         let is_stopping = self.leave.is_some();
-        let Some(server) = &self.server else {
-            return Process {
-                incarnation: self.moves.incarnation(),
-                lineage: None,
-                term: None,
-                is_stopping,
-                view: None,
-            };
+        let server = match &self.role {
+            Role::Server(server) => server,
+            Role::Client(client) => {
+                let incarnation = client.moves.incarnation();
+                return Process { incarnation, lineage: None, term: None, is_stopping, view: None };
+            }
         };
         // A lone voter writes its log by itself, also if it is a copy.
         let incarnation = server.incarnation(&self.cx, self.withholds_raft_messages());
@@ -116,30 +119,21 @@ impl Agent {
 
     /// Asks the other servers, if this one has a `peers.json`.
     pub(super) fn check_recovery(&mut self) {
-        if let Some(server) = self.server.as_ref().filter(|it| it.raft().is_recovering()) {
-            self.recovery.begin(&mut self.cx, server.raft());
-            self.decide_recovery();
+        if let Role::Server(server) = &mut self.role
+            && server.raft().is_recovering()
+            && server.check_recovery(&mut self.cx, &mut self.local)
+        {
+            self.announce();
         }
     }
 
     pub(super) fn on_recovery_reply(&mut self, reply: Option<Reply>) {
-        self.recovery.on_reply(&self.cx, reply);
-        self.decide_recovery();
-    }
-
-    fn decide_recovery(&mut self) {
-        let Self { cx, recovery, local, server: Some(server), .. } = self else { return };
-        if recovery.is_open() {
-            return;
+        if let Role::Server(server) = &mut self.role
+            && server.on_recovery_reply(&mut self.cx, &mut self.local, reply)
+        {
+            // The backlog may have gossip, which gets the tags at once.
+            self.announce();
         }
-        if recovery.decide(cx, server.raft()) {
-            server.begin_recovery(cx, local);
-        } else {
-            server.cancel_recovery(cx, local);
-        }
-        cx.renew_view();
-        // The backlog may have gossip, which gets the tags at once.
-        self.announce();
     }
 
     pub(super) fn handle_identity_timeout(&mut self) {
@@ -149,7 +143,7 @@ impl Agent {
             self.copies.handle_timeout(&mut self.cx, &mut self.local, &own);
         }
         // The old process may have returned, and be about to elect a leader with a server that has missed the move.
-        if self.is_acting() && self.server.as_ref().is_some_and(|it| it.looks_for_leader(now)) {
+        if self.is_acting() && self.role.server().is_some_and(|it| it.looks_for_leader(now)) {
             self.ask_former_address(false);
         }
     }
@@ -206,10 +200,15 @@ impl Agent {
             && let Some(sighting) = self.membership.poll_sighting()
         {
             let own = self.process();
-            let Self { cx, membership, copies, home, .. } = self;
-            match sighting {
-                Sighting::Copy(holder, other) => copies.on_sighting(cx, &own, &holder, other),
-                Sighting::Foreign(address, it) => home.on_stranger(cx, membership, address, it),
+            let Self { cx, membership, copies, role, .. } = self;
+            match (sighting, role) {
+                (Sighting::Copy(holder, other), _) => copies.on_sighting(cx, &own, &holder, other),
+                (Sighting::Foreign(address, it), Role::Server(server)) => {
+                    server.strangers.insert(cx, address, it);
+                }
+                (Sighting::Foreign(address, it), Role::Client(client)) => {
+                    client.home.on_stranger(cx, membership, address, it);
+                }
             }
         }
         self.is_acting()

@@ -6,6 +6,7 @@ use tribune_base::id::ServerId;
 use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::Agent;
+use super::role::Role;
 use crate::common::generation::Generation;
 use crate::common::local::LocalSync;
 use crate::common::membership::PoolEvent;
@@ -30,7 +31,7 @@ impl Agent {
                 }
             }
             PoolEvent::Namesake(name, address) => {
-                if let (PoolKind::Lan, Some(server)) = (pool, &self.server) {
+                if let (PoolKind::Lan, Some(server)) = (pool, self.role.server()) {
                     server.on_namesake(cx, &name, address);
                 }
             }
@@ -39,11 +40,16 @@ impl Agent {
                 let now = cx.now();
                 cx.directory
                     .on_joined(outcome.result.is_ok(), |name| membership.lan().doubts(now, name));
-                self.home.on_joined(cx, (membership, local), id, outcome);
+                match &mut self.role {
+                    Role::Server(_) => cx.finish(id, outcome.result),
+                    Role::Client(client) => {
+                        client.home.on_joined(cx, (membership, local), id, outcome);
+                    }
+                }
             }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
             PoolEvent::RemoteKeyring(query, operation) => {
-                if let Some(server) = &self.server {
+                if let Role::Server(server) = &self.role {
                     membership.on_remote_keyring(cx, server.store().view(), query, operation);
                 }
             }
@@ -70,27 +76,28 @@ impl Agent {
     fn on_member(&mut self, event: &MemberEvent) {
         if matches!(event.change, Change::Join | Change::Update) {
             self.examine(&event.member);
-        } else {
-            self.home.on_member_gone(&event.member);
+        } else if let Role::Client(client) = &mut self.role {
+            client.home.on_member_gone(&event.member);
         }
         self.local.set_member_count(self.cx.now(), self.membership.lan().live_count());
         if !self.membership.lan().is_alone() {
             self.on_company();
         }
-        match &mut self.server {
-            Some(server) => server.on_member(&mut self.cx, &mut self.membership, event),
-            None => self.on_member_of_client(event),
+        match &mut self.role {
+            Role::Server(server) => server.on_member(&mut self.cx, &mut self.membership, event),
+            Role::Client(_) => self.on_member_of_client(event),
         }
     }
 
     /// Believes the tags of a member that is alive, or first asks it for them.
     fn examine(&mut self, member: &Member) {
-        let needs_proof = if self.server.is_some() {
-            needs_confirmation(&self.cx, member)
-        } else {
-            let has_news = self.news.on_member(&self.cx, member, &mut self.local);
-            let has_news = has_news || self.home.is_concerned_by(member);
-            self.cx.security().proves_roles() && (has_news || self.changes_acl(member))
+        let needs_proof = match &self.role {
+            Role::Server(_) => needs_confirmation(&self.cx, member),
+            Role::Client(client) => {
+                let has_news = self.news.on_member(&self.cx, member, &mut self.local);
+                let has_news = has_news || client.home.is_concerned_by(member);
+                self.cx.security().proves_roles() && (has_news || self.changes_acl(member))
+            }
         };
         if needs_proof {
             self.claims.insert(&mut self.cx, member);
@@ -101,7 +108,8 @@ impl Agent {
 
     /// A member of the datacenter of this client agent has changed.
     fn on_member_of_client(&mut self, event: &MemberEvent) {
-        let Self { cx, membership, local, home, .. } = self;
+        let Self { cx, membership, local, role: Role::Client(client), .. } = self else { return };
+        let home = &mut client.home;
         let is_server = update_directory(cx, local, event, home.may_call(&event.member));
         if ServerTags::of(&event.member).is_some() {
             let origin = cx.origin;
@@ -111,20 +119,23 @@ impl Agent {
                 return self.on_member(event);
             }
         }
-        self.lookups.on_member(cx, (membership, local.services()), &event.member, is_server);
+        client.lookups.on_member(cx, (membership, local.services()), &event.member, is_server);
     }
 
     /// Acts on the tags of a member that is alive.
     fn believe(&mut self, member: &Member) {
         self.on_member_alive(member);
-        if let Some(generation) = self.home.on_member_alive(member) {
+        if let Role::Client(client) = &mut self.role
+            && let Some(generation) = client.home.on_member_alive(member)
+        {
             self.follow_generation(generation);
         }
     }
 
     /// From now on, this client agent calls only the servers of this generation.
     fn follow_generation(&mut self, generation: Generation) {
-        let Self { cx, membership, local, home, .. } = self;
+        let Self { cx, membership, local, role: Role::Client(client), .. } = self else { return };
+        let home = &mut client.home;
         home.set_generation(cx, local, generation);
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
             let may_call = home.may_call(member);
@@ -146,7 +157,8 @@ impl Agent {
 
     /// A server has said whether it has a leader, or has not answered.
     pub(super) fn on_generation_reply(&mut self, address: SocketAddr, has_leader: bool) {
-        let Self { cx, membership, local, home, .. } = self;
+        let Self { cx, membership, local, role: Role::Client(client), .. } = self else { return };
+        let home = &mut client.home;
         if let Some(generation) = home.on_reply(cx, membership, local, address, has_leader) {
             self.follow_generation(generation);
         }
@@ -154,13 +166,13 @@ impl Agent {
 
     /// The call to a member that claims to be a server has ended.
     pub(super) fn on_claim_reply(&mut self, name: &str, mut reply: Option<Reply>) {
-        let Self { cx, membership, claims, news, server, .. } = self;
+        let Self { cx, membership, claims, news, role, .. } = self;
         // The call also reaches other generations, and so any cluster that has taken the address.
         reply.take_if(|reply| {
             let Reply::Identity(identity) = reply else { return false };
             cx.origin.zip(identity.tags.origin()).is_some_and(|(own, theirs)| own != theirs)
         });
-        if let (Some(Reply::Identity(identity)), None) = (&reply, server) {
+        if let (Some(Reply::Identity(identity)), Role::Client(_)) = (&reply, role) {
             news.on_identity(cx, identity);
         }
         if let Some(member) = claims.on_reply(cx, membership, name, reply) {
@@ -171,7 +183,7 @@ impl Agent {
     /// A server has described itself over a connection that proves its role.
     fn on_server_confirmed(&mut self, member: &Member) {
         self.believe(member);
-        if let Some(server) = &mut self.server {
+        if let Role::Server(server) = &mut self.role {
             server.on_server_confirmed(&mut self.cx, &mut self.membership, member);
         }
     }

@@ -75,7 +75,7 @@ impl Agent {
             let waits_for_lock = !wait.is_zero() && it.as_request().changes();
             return (it.changes() || waits_for_lock) && self.cx.keeps_receipts(recipient);
         }
-        let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
+        let (Call::Write(_), Some(server)) = (call, self.role.server()) else { return false };
         let (raft, all) = (server.raft(), server.raft().configuration());
         // A single server fails only together with the connections of its clients.
         !(raft.is_leader() && all.is_lone_voter(raft.id()) && all.non_voters.is_empty())

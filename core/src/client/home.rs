@@ -20,11 +20,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tribune_api::diagnosis::{Finding, SPLIT_ADVICE, Severity};
+use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::error::Error;
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index};
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Identity, Member, Status, Tags};
 
 use super::recovery_follower::{Decision, Position, RecoveryFollower, ServerJoin};
@@ -32,19 +32,19 @@ use crate::common::files::{Files, text};
 use crate::common::generation::{Generation, contested_recovery, restored_at};
 use crate::common::local::LocalSync;
 use crate::common::membership::{JoinOutcome, Membership};
+use crate::common::strangers::{Strangers, describe, is_server, own_servers};
 use crate::contract::event::Event;
 use crate::cx::Cx;
 use crate::view::render::RequestId;
 use crate::wire::pool_kind::PoolKind;
-use crate::wire::server_tags::{FOUNDED_TAG, Halt, ServerTags};
+use crate::wire::server_tags::{Halt, ServerTags};
 
-/// What an agent knows about clusters. Its own one is [`Cx::origin`].
+/// What a client agent knows about clusters. Its own one is [`Cx::origin`].
 #[derive(Debug, Default)]
 pub(crate) struct Home {
     /// The content of a client agent's files.
     stored: Stored,
-    /// The members of other clusters by their addresses, and when each has last spoken.
-    strangers: BTreeMap<SocketAddr, (Identity, Instant)>,
+    pub(crate) strangers: Strangers,
     recovery_follower: RecoveryFollower,
     /// Whether the agent has only just taken its cluster, and has seen no server of the generation that it assumes.
     is_new: bool,
@@ -122,9 +122,6 @@ struct Join {
 
 impl Home {
     pub(crate) fn new(cx: &mut Cx, files: &Files) -> Self {
-        if cx.config().server {
-            return Self::default();
-        }
         let stored = Stored::read(cx, files);
         cx.origin = stored.origin;
         cx.directory.set_cluster(stored.generation().map(|it| it.cluster));
@@ -173,10 +170,8 @@ impl Home {
     }
 
     /// The agent at this address has named these clusters.
-    pub(crate) fn on_handshake(&mut self, cx: &Cx, address: Arc<str>, clusters: Vec<ClusterId>) {
-        if !cx.config().server {
-            self.recovery_follower.on_handshake(self.stored.position(), address, clusters);
-        }
+    pub(crate) fn on_handshake(&mut self, address: Arc<str>, clusters: Vec<ClusterId>) {
+        self.recovery_follower.on_handshake(self.stored.position(), address, clusters);
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
@@ -315,11 +310,9 @@ impl Home {
         told: Vec<SocketAddr>,
         by_operator: bool,
     ) {
-        if !cx.config().server {
-            self.joined_at = cx.now();
-            self.joins
-                .insert(id, Join { told: told.clone(), by_operator, began: cx.now(), offer: None });
-        }
+        self.joined_at = cx.now();
+        self.joins
+            .insert(id, Join { told: told.clone(), by_operator, began: cx.now(), offer: None });
         membership.set_told(&told);
         membership.join(cx, PoolKind::Lan, id, told);
     }
@@ -476,62 +469,20 @@ impl Home {
         it: Identity,
     ) {
         let (now, is_server) = (cx.now(), is_server(&it.tags));
-        self.strangers.retain(|_, it| now < it.1 + MEMORY);
-        if is_server && self.strangers.values().all(|known| known.0.id != it.id) {
-            cx.event(Event::ForeignServer { id: it.id.into(), address: it.addr.to_string() });
-        }
-        if self.strangers.len() < STRANGERS_MAX * (1 + usize::from(is_server))
-            || self.strangers.contains_key(&address)
-        {
-            self.strangers.insert(address, (it, now));
-        }
+        self.strangers.insert(cx, address, it);
         // Without `retry_join`, nothing else repeats a join.
-        if is_server
-            && !cx.config().server
-            && self.joins.is_empty()
-            && self.joined_at + JOIN_PAUSE <= now
-        {
+        if is_server && self.joins.is_empty() && self.joined_at + JOIN_PAUSE <= now {
             self.join(cx, membership, OWN_JOIN, membership.told().collect(), false);
         }
     }
 
-    /// Whether a member of another cluster has recently spoken from this address. That shows sooner than probes that the
-    /// own member there is gone.
-    pub(crate) fn is_foreign(&self, cx: &Cx, address: SocketAddr) -> bool {
-        self.strangers
-            .get(&address)
-            .is_some_and(|(it, at)| cx.now() < *at + MEMORY && it.tags.origin() != cx.origin)
-    }
-
     /// The change of this agent's cluster, and the members of other clusters and generations.
     pub(crate) fn findings(&self, cx: &Cx, membership: &Membership) -> Vec<Finding> {
-        let (now, node) = (cx.now(), &cx.config().name);
-        let has_joined = |it: &Identity| {
-            membership.lan().member(&it.name).is_some_and(|own| {
-                own.addr == it.addr && own.tags.origin() == cx.origin && own.status == Status::Alive
-            })
-        };
-        let recent = self.strangers.values().filter(|it| now < it.1 + MEMORY).map(|it| &it.0);
-        let strangers = recent.filter(|it| it.tags.origin() != cx.origin && !has_joined(it));
-        let own = own_servers(cx, membership).max_by_key(|it| it.tags.contains_key(FOUNDED_TAG));
-        let own = describe(&own.unwrap_or_else(|| membership.lan().local()).tags);
-        let finding = |it: &Identity| {
-            let (name, address, other) = (&it.name, it.addr.to_string(), describe(&it.tags));
-            let problem =
-                format!("{node} belongs to {own}, but {name} at {address} belongs to {other}.");
-            if is_server(&it.tags) {
-                let problem = format!("There are two clusters with different data. {problem}");
-                let advice =
-                    if self.is_superseded(&it.tags) { RETURN_ADVICE } else { SPLIT_ADVICE };
-                return Severity::Critical.finding("split_cluster", "", problem, advice);
-            }
-            Severity::Warning.finding("member_refused", &address, problem, STRANGER_ADVICE)
-        };
-        let (servers, clients): (Vec<_>, Vec<_>) = strangers.partition(|it| is_server(&it.tags));
-        let shown = servers.into_iter().take(1).chain(clients.into_iter().take(SHOWN_MAX));
+        let now = cx.now();
+        let strangers = self.strangers.findings(cx, membership, |it| self.is_superseded(it));
         let change =
             self.change.iter().filter(|it| now < it.1 + CHANGE_MEMORY).map(|it| it.0.clone());
-        change.chain(shown.map(finding)).chain(self.refused_servers(cx, membership)).collect()
+        change.chain(strangers).chain(self.refused_servers(cx, membership)).collect()
     }
 
     /// The servers that are alive, and that this client agent may not call.
@@ -568,11 +519,6 @@ fn finish(cx: &mut Cx, id: RequestId, result: Result<(), Error>) {
     }
 }
 
-fn own_servers<'a>(cx: &'a Cx, membership: &'a Membership) -> impl Iterator<Item = &'a Member> {
-    let is_own = |it: &&Member| ServerTags::of(it).is_some_and(|it| it.origin == cx.origin);
-    membership.lan().members().filter(|it| it.status != Status::Left).filter(is_own)
-}
-
 fn rpc_address(server: &Member) -> Option<SocketAddr> {
     Some((server.addr.ip(), ServerTags::of(server)?.port).into())
 }
@@ -580,25 +526,6 @@ fn rpc_address(server: &Member) -> Option<SocketAddr> {
 fn halt_of(server: &Member) -> Option<Halt> {
     ServerTags::of(server)?.halt
 }
-
-fn is_server(tags: &Tags) -> bool {
-    tags.get("role").is_some_and(|it| &**it == "consul")
-}
-
-/// The cluster of a member, with its age if the member is a server.
-fn describe(tags: &Tags) -> String {
-    let founded = tags.get(FOUNDED_TAG).and_then(|it| it.parse().ok()).map(WallTime);
-    let age = founded.map(|it| format!(" (founded {it})")).unwrap_or_default();
-    format!("cluster {}{age}", tags.origin().unwrap_or_default())
-}
-
-const STRANGER_ADVICE: &str = "If that agent only has the address of a failed member, remove the member with `tribune \
-    force-leave`. To move it to this cluster, name only this cluster's servers in its retry_join, and restart it. \
-    If it has left this cluster for a restored one, also run `tribune join` there, with its recovery token.";
-
-const RETURN_ADVICE: &str = "This agent has left that cluster for one that has restored a backup, and does not return by \
-    itself. To move it back, run `tribune join` here with the addresses of those servers, and with the token in \
-    recovery.token.";
 
 /// How many addresses beyond the pool are asked for a leader.
 const UNLISTED_MAX: usize = 16;
@@ -620,12 +547,5 @@ const OWN_JOIN: RequestId = RequestId(u64::MAX);
 /// The pause between two such joins.
 const JOIN_PAUSE: Duration = Duration::from_secs(2);
 
-/// How long the diagnosis shows a member of another cluster. Gossip contacts a failed member every 30 seconds.
-const MEMORY: Duration = Duration::from_secs(90);
-
 /// How long it shows a change of the cluster.
 const CHANGE_MEMORY: Duration = Duration::from_hours(24);
-
-/// How many client agents of other clusters are remembered, and how many are shown.
-const STRANGERS_MAX: usize = 64;
-const SHOWN_MAX: usize = 8;

@@ -6,11 +6,11 @@ use tribune_base::time::Instant;
 use super::Server;
 use super::generations::Verdict;
 use super::halt::Reason;
-use crate::common::incarnation::is_configured;
 use crate::common::local::LocalSync;
 use crate::common::membership::Membership;
 use crate::contract::output::{HashJob, StateHash};
 use crate::cx::Cx;
+use crate::server::own_moves::is_configured;
 use crate::wire::identity::{Incarnation, Lineage, RaftStatus};
 use crate::wire::message::HashRequest;
 use crate::wire::rpc::{IncomingId, Reply, RpcError};
@@ -45,15 +45,50 @@ impl Server {
         Some(RaftStatus { cluster, has_leader, voters, has_halted })
     }
 
+    /// Whether this server still asks the others before its recovery.
+    pub(crate) const fn is_recovery_open(&self) -> bool {
+        self.recovery.is_open()
+    }
+
+    /// Asks the other servers whether the recovery of this one is needed. Returns whether that is decided at once.
+    pub(crate) fn check_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) -> bool {
+        self.recovery.begin(cx, self.consensus.raft());
+        self.decide_recovery(cx, local)
+    }
+
+    /// One of them has answered. Returns whether the recovery is decided now.
+    pub(crate) fn on_recovery_reply(
+        &mut self,
+        cx: &mut Cx,
+        local: &mut LocalSync,
+        reply: Option<Reply>,
+    ) -> bool {
+        self.recovery.on_reply(cx, reply);
+        self.decide_recovery(cx, local)
+    }
+
+    fn decide_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) -> bool {
+        if self.recovery.is_open() {
+            return false;
+        }
+        if self.recovery.decide(cx, self.consensus.raft()) {
+            self.begin_recovery(cx, local);
+        } else {
+            self.cancel_recovery(cx, local);
+        }
+        cx.renew_view();
+        true
+    }
+
     /// No other server has objected to the recovery of this one.
-    pub(crate) fn begin_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+    fn begin_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
         self.generations.on_recovery(cx, &self.consensus, local);
         self.split.on_recovery(cx, &self.consensus, local);
         self.halt.apply_file(cx, &mut self.consensus, local);
     }
 
     /// Goes on as if this server had started without `peers.json`.
-    pub(crate) fn cancel_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+    fn cancel_recovery(&mut self, cx: &mut Cx, local: &mut LocalSync) {
         self.consensus.update(cx, |raft, now| raft.cancel_recovery(now));
         self.discovery.forget_configuration();
         self.halt.apply_file(cx, &mut self.consensus, local);

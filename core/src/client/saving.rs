@@ -6,8 +6,10 @@ use std::{iter, mem};
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
+use tribune_local::LocalServices;
 
-use super::Agent;
+use super::Client;
+use super::lookups::Nearby;
 use crate::client::save_schedule::Schedule;
 use crate::contract::event::Event;
 use crate::contract::saved_cache::{
@@ -15,10 +17,11 @@ use crate::contract::saved_cache::{
     SavedAnswer, SavedToken,
 };
 use crate::contract::start::{CacheSource, RestoredAnswers};
+use crate::cx::Cx;
 
 /// The state of the file.
 #[derive(Debug, Default)]
-pub(super) struct SavedCacheState {
+pub(crate) struct SavedCacheState {
     scope: CacheScope,
     schedule: Schedule,
     /// The tokens of the restored answers, until they expire or the servers have described them.
@@ -35,7 +38,7 @@ pub(super) struct SavedCacheState {
 }
 
 impl SavedCacheState {
-    pub(super) fn on_answers_changed(&mut self, change: CacheChange) {
+    pub(crate) fn on_answers_changed(&mut self, change: CacheChange) {
         self.schedule.on_change(Some(change));
     }
 
@@ -45,14 +48,19 @@ impl SavedCacheState {
     }
 
     /// The agent has learnt something that the file of an earlier run may contradict.
-    pub(super) const fn allow_saves(&mut self) {
+    pub(crate) const fn allow_saves(&mut self) {
         self.keeps_file = false;
     }
 }
 
-impl Agent {
+impl Client {
     /// Makes this client agent save its cache, and restores what its file has.
-    pub(crate) fn enable_cache(&mut self, source: CacheSource<'_>) -> RestoredAnswers {
+    pub(crate) fn enable_cache(
+        &mut self,
+        cx: &mut Cx,
+        nearby: Nearby<'_>,
+        source: CacheSource<'_>,
+    ) -> RestoredAnswers {
         let CacheSource { scope, age_max, file } = source;
         self.saving.scope = scope;
         let Some(file) = file.filter(|_| scope != CacheScope::Off) else {
@@ -61,36 +69,31 @@ impl Agent {
         // The new file lacks what this agent may no longer use.
         self.saving.schedule.on_change(Some(CacheChange::Names));
         self.saving.keeps_file = true;
-        let all = self.read_cache(age_max, file).unwrap_or_else(|reason| {
+        let all = self.read_cache(cx, nearby, age_max, file).unwrap_or_else(|reason| {
             // The clock may be ahead.
             self.saving.keeps_file &= matches!(reason, CacheFileError::Expired);
             let advice = "The agent fills its cache again from its servers.";
-            self.warn_of_cache(&format!("{reason}, and is ignored"), advice);
+            warn_of_cache(cx, &format!("{reason}, and is ignored"), advice);
             Vec::new()
         });
         RestoredAnswers { all, age_max }
     }
 
-    fn warn_of_cache(&mut self, problem: &str, advice: &str) {
-        let problem = format!("The file {PATH} in the data directory {problem}.");
-        let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
-        self.cx.event(Event::Found(Box::new(finding)));
-    }
-
     fn read_cache(
         &mut self,
+        cx: &mut Cx,
+        nearby: Nearby<'_>,
         age_max: Duration,
         file: &mut dyn CacheFile,
     ) -> Result<Vec<SavedAnswer>, CacheFileError> {
-        let (Head { confirmation, .. }, mut reader) =
-            Reader::open(self.cx.config(), self.cx.origin, file)?;
-        let is_clock_behind = self.cx.wall() + CLOCK_TOLERANCE < confirmation.at;
+        let (Head { confirmation, .. }, mut reader) = Reader::open(cx.config(), cx.origin, file)?;
+        let is_clock_behind = cx.wall() + CLOCK_TOLERANCE < confirmation.at;
         if is_clock_behind {
             let advice =
                 "Set the clock. Until then, tokens that expire get no answers from this file.";
-            self.warn_of_cache("has a date in the future, so its age is unknown", advice);
+            warn_of_cache(cx, "has a date in the future, so its age is unknown", advice);
         }
-        let (saving, nearby) = (&mut self.saving, (&self.membership, self.local.services()));
+        let saving = &mut self.saving;
         let subjects = iter::from_fn(|| reader.next_subject()).filter_map(|mut it| {
             saving.in_file.extend(it.views.iter().map(|it| it.token));
             it.views.retain(|it| !is_clock_behind || it.grant.expires.is_none());
@@ -102,15 +105,15 @@ impl Agent {
         let mut subjects = subjects.peekable();
         let has_subjects = subjects.peek().is_some();
         if has_subjects {
-            if age_max <= saved_cache::age(confirmation.at, self.cx.wall()) {
+            if age_max <= saved_cache::age(confirmation.at, cx.wall()) {
                 return Err(CacheFileError::Expired);
             }
-            self.lookups.restore(&mut self.cx, nearby, confirmation, age_max, &mut subjects);
+            self.lookups.restore(cx, nearby, confirmation, age_max, &mut subjects);
         }
         drop(subjects);
         let (mut answers, tokens) = reader.finish()?;
         if !has_subjects && !answers.is_empty() {
-            self.lookups.restore(&mut self.cx, nearby, confirmation, age_max, &mut iter::empty());
+            self.lookups.restore(cx, nearby, confirmation, age_max, &mut iter::empty());
         }
         for saved in &tokens {
             self.tokens.add_to_watch(saved.token);
@@ -120,12 +123,12 @@ impl Agent {
             }
         }
         self.saving.tokens = tokens;
-        self.review_restored_tokens();
+        self.review_restored_tokens(cx);
         Ok(answers)
     }
 
-    pub(super) fn end_cache_save(&mut self, result: Result<usize, String>) {
-        let Self { cx, saving, tokens, .. } = self;
+    pub(crate) fn end_cache_save(&mut self, cx: &Cx, result: Result<usize, String>) {
+        let Self { saving, tokens, .. } = self;
         saving.schedule.end(cx.now(), result.as_ref().ok().copied());
         saving.error = result.err();
         if saving.error.is_none() {
@@ -138,7 +141,12 @@ impl Agent {
         }
     }
 
-    pub(super) fn due_cache_job(&mut self) -> Option<CacheJob> {
+    pub(crate) fn due_cache_job(
+        &mut self,
+        cx: &Cx,
+        local: &LocalServices,
+        is_acting: bool,
+    ) -> Option<CacheJob> {
         let change = self.lookups.take_change(self.saving.scope);
         self.saving.schedule.on_change(change);
         let changed = self.tokens.take_changed();
@@ -146,23 +154,23 @@ impl Agent {
             self.saving.schedule.on_change(Some(CacheChange::Revocation));
         }
         if self.saving.schedule.is_in_use() {
-            let token = self.cx.acl().dns_token().map(|it| it.digest);
+            let token = cx.acl().dns_token().map(|it| it.digest);
             let is_known = self.tokens.version_of(token).is_some();
             if mem::replace(&mut self.saving.knows_dns_token, is_known) != is_known {
                 self.saving.schedule.on_change(Some(CacheChange::Names));
             }
         }
-        (self.next_save() <= self.cx.now()).then(|| self.cache_job())
+        (is_acting && self.next_save() <= cx.now()).then(|| self.cache_job(cx, local))
     }
 
     /// The cache to save after the agent has stopped, and after any save in progress has ended.
-    pub(super) fn last_cache_job(&mut self) -> Option<CacheJob> {
-        (self.may_save() && self.saving.schedule.is_in_use()).then(|| self.cache_job())
+    pub(crate) fn last_cache_job(&mut self, cx: &Cx, local: &LocalServices) -> Option<CacheJob> {
+        (self.may_save() && self.saving.schedule.is_in_use()).then(|| self.cache_job(cx, local))
     }
 
     /// That the last save has failed.
-    pub(super) fn cache_finding(&self) -> Option<Finding> {
-        let (node, error) = (&self.cx.config().name, self.saving.error.as_ref()?);
+    pub(crate) fn cache_finding(&self, cx: &Cx) -> Option<Finding> {
+        let (node, error) = (&cx.config().name, self.saving.error.as_ref()?);
         let problem =
             format!("{node} cannot write the file {PATH} in its data directory: {error}.");
         let advice = "Check the disk. After a restart without servers, the agent will lack the changes since its last save.";
@@ -170,8 +178,8 @@ impl Agent {
     }
 
     /// Drops the restored answers of a token that has expired, or has other permissions than before the restart.
-    pub(super) fn review_restored_tokens(&mut self) {
-        let Self { cx, tokens, saving, .. } = self;
+    pub(super) fn review_restored_tokens(&mut self, cx: &mut Cx) {
+        let Self { tokens, saving, .. } = self;
         saving.tokens.retain(|saved| {
             let current = tokens.version_of(saved.token);
             let has_ended = saved.expires.is_some_and(|it| it <= cx.wall())
@@ -184,10 +192,10 @@ impl Agent {
     }
 
     /// When a save is due, or a token of the restored answers expires.
-    pub(super) fn poll_cache_timeout(&self) -> Instant {
+    pub(super) fn poll_cache_timeout(&self, cx: &Cx) -> Instant {
         let expiry = self.saving.tokens.iter().filter_map(|it| it.expires).min();
-        let expiry = expiry
-            .map(|it| self.cx.now() + Duration::from_millis(it.0.saturating_sub(self.cx.wall().0)));
+        let expiry =
+            expiry.map(|it| cx.now() + Duration::from_millis(it.0.saturating_sub(cx.wall().0)));
         self.next_save().min(expiry.unwrap_or(Instant::NEVER))
     }
 
@@ -196,23 +204,29 @@ impl Agent {
     }
 
     fn next_save(&self) -> Instant {
-        if !self.may_save() || !self.is_acting() {
+        if !self.may_save() {
             return Instant::NEVER;
         }
         self.saving.schedule.due(self.lookups.is_cut_off())
     }
 
-    fn cache_job(&mut self) -> CacheJob {
-        let Self { cx, tokens, lookups, saving, local, .. } = self;
+    fn cache_job(&mut self, cx: &Cx, local: &LocalServices) -> CacheJob {
+        let Self { tokens, lookups, saving, .. } = self;
         saving.schedule.on_change(lookups.take_change(saving.scope));
         let tokens: Vec<_> = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
-        let subjects = lookups.to_saved(saving.scope, local.services());
+        let subjects = lookups.to_saved(saving.scope, local);
         let of_views = subjects.iter().flat_map(|it| &it.1).map(|it| it.token);
         let dns_token = cx.acl().dns_token().map(|it| it.digest);
         saving.in_next_file = of_views.chain([dns_token]).collect();
         let head = Head::new(cx.config(), cx.origin, lookups.confirmation(cx));
         CacheJob { head, subjects, tokens, has_revocation: saving.schedule.begin() }
     }
+}
+
+fn warn_of_cache(cx: &mut Cx, problem: &str, advice: &str) {
+    let problem = format!("The file {PATH} in the data directory {problem}.");
+    let finding = Severity::Warning.finding("file_damaged", PATH, problem, advice);
+    cx.event(Event::Found(Box::new(finding)));
 }
 
 /// A time service may set a clock back by this much without its having been wrong.

@@ -95,7 +95,6 @@ pub struct Restored {
 
 impl Agent {
     /// Starts an agent that continues where `restored` ends.
-    #[doc(hidden)]
     pub fn start(mut config: Config, restored: Restored, start: Start<'_>) -> Started {
         let Start {
             seed,

@@ -27,12 +27,10 @@ pub mod admission;
 pub mod dns;
 mod exchange;
 pub mod fallback;
-#[doc(hidden)]
 pub mod forwarded;
 pub(crate) mod inquiry;
 mod local_read;
 pub mod rebinding;
-#[doc(hidden)]
 pub mod relay;
 
 use tribune_acl::Caller;

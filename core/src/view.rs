@@ -175,7 +175,6 @@ impl View {
     }
 
     /// Removes secrets from the texts of a request with this token.
-    #[doc(hidden)]
     pub fn redactor<'a>(&'a self, token: Option<Secret<&'a str>>) -> Redactor<'a> {
         let has_tokens = self.snapshot.has_acl() && self.leader_addr.is_some();
         Redactor { settings: &self.context.acl, state: &self.snapshot, has_tokens, token }

@@ -180,7 +180,6 @@ pub enum Stopped {
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Returns a driver for an agent, and a handle for other tasks. `clock` gives the time of the agent.
-    #[doc(hidden)]
     pub fn start(started: Started, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
         let Started { agent, answers } = started;
         parts.rpc.set_protection(parts.protection.clone());

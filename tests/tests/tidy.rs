@@ -321,19 +321,48 @@ fn every_package_is_in_the_table() {
     }
 }
 
+/// The folders of `core/src`, each with the others that it may import.
+const CORE_LAYERS: &[(&str, &str)] = &[
+    ("wire", ""),
+    ("view", "wire"),
+    ("contract", "wire view"),
+    ("request", "wire view contract"),
+    ("background", "wire view contract"),
+    ("cx", "wire view contract"),
+    ("common", "wire view contract cx"),
+    ("server", "wire view contract cx common"),
+    ("client", "wire view contract cx common"),
+    ("agent", "wire view contract cx common server client"),
+];
+
+/// An import through `lib.rs` names no folder, and so fails too.
+#[test]
+fn the_folders_of_the_core_import_only_those_below_them() {
+    let (source, import) = (root().join("core/src"), regex::Regex::new(r"\bcrate::(\w*)").unwrap());
+    for file in files_below(&source, "rs").iter().filter(|it| !it.ends_with("lib.rs")) {
+        let path = file.strip_prefix(&source).unwrap().display().to_string();
+        let folder = path.split(['/', '.']).next().unwrap();
+        let (_, allowed) = CORE_LAYERS.iter().find(|it| it.0 == folder).expect(&path);
+        for found in import.captures_iter(&product_code(file)) {
+            let is_allowed = allowed.split_whitespace().chain([folder]).any(|it| it == &found[1]);
+            assert!(is_allowed, "{path} imports {}", &found[0]);
+        }
+    }
+}
+
 /// The components of an agent: the module in `core/src`, its type, and the components that it may call. All may
 /// use `Cx`. Information in the other direction is an event, which `agent.rs` or `server.rs` dispatches.
 const COMPONENTS: &[(&str, &str, &[&str])] = &[
-    ("membership", "Membership", &[]),
-    ("local", "LocalSync", &[]),
-    ("identity/copies", "Copies", &["LocalSync"]),
-    ("identity/home", "Home", &["LocalSync", "Membership"]),
+    ("common/membership", "Membership", &[]),
+    ("common/local", "LocalSync", &[]),
+    ("common/copies", "Copies", &["LocalSync"]),
+    ("client/home", "Home", &["LocalSync", "Membership"]),
     ("client/tokens", "Tokens", &[]),
     ("client/shared_query", "SharedQueries", &[]),
     ("client/lookups", "Lookups", &["Membership"]),
     ("server/consensus", "Consensus", &[]),
     ("server/replica", "Replica", &[]),
-    ("leave", "Leave", &["Consensus", "Membership"]),
+    ("agent/leave", "Leave", &["Consensus", "Membership"]),
     ("server/bootstrap", "Bootstrap", &["Consensus", "Membership"]),
     ("server/contact", "GossipContact", &["Consensus", "Membership"]),
     ("server/discovery", "Discovery", &["Consensus", "Membership"]),
@@ -351,7 +380,7 @@ const COMPONENTS: &[(&str, &str, &[&str])] = &[
 #[test]
 fn components_of_an_agent_call_only_those_below_them() {
     let is_component = |name: &&str| {
-        ["Agent", "Server"].contains(name) || COMPONENTS.iter().any(|it| it.1 == *name)
+        ["Agent", "Client", "Server"].contains(name) || COMPONENTS.iter().any(|it| it.1 == *name)
     };
     for (module, own, allowed) in COMPONENTS {
         let folder = root().join("core/src").join(module);
@@ -381,7 +410,7 @@ fn only_the_own_work_of_servers_is_proposed_without_a_caller() {
     assert_eq!(found, [root().join("core/src/server/leadership.rs")]);
 }
 
-/// The compiler makes a shell handle each output and job. It cannot make it send each input.
+/// The compiler makes a shell handle each output. It cannot make it send each input.
 #[test]
 fn each_input_of_the_shell_is_simulated_or_a_stated_gap() {
     let code_in = |folder| -> String {
@@ -390,13 +419,13 @@ fn each_input_of_the_shell_is_simulated_or_a_stated_gap() {
     let (production, level_a) = (code_in("io/src"), code_in("sim/src/world"));
     let readme = fs::read_to_string(root().join("sim/README.md")).unwrap();
     let gaps = readme.split_once("## Gaps").unwrap().1;
-    let contract = fs::read_to_string(root().join("core/src/shell.rs")).unwrap();
-    let variants = contract.split_once("pub enum ShellInput {").unwrap().1.lines();
+    let contract = fs::read_to_string(root().join("core/src/contract/input.rs")).unwrap();
+    let variants = contract.split_once("pub enum Input {").unwrap().1.lines();
     let names = variants.filter_map(|it| it.strip_prefix("    ")?.split(['(', ' ', ',']).next());
     let names: Vec<_> = names.filter(|it| it.starts_with(char::is_uppercase)).collect();
     assert!(names.contains(&"Handshake") && names.contains(&"Hashed"), "{names:?}");
     for name in names {
-        let input = format!("ShellInput::{name}");
+        let input = format!("Input::{name}");
         assert!(production.contains(&input), "production never sends {input}");
         let is_gap = gaps.contains(&format!("`{name}`"));
         assert!(level_a.contains(&input) != is_gap, "{input} is either simulated or a gap");
@@ -452,7 +481,6 @@ const IO_LAYERS: &[&str] = &[
     "check",
     "join",
     "driver",
-    "compat",
 ];
 
 /// The modules of its own crate that the files of a module import. Tests may import more.

@@ -98,13 +98,11 @@ impl Agent {
     }
 
     /// Whether this server gets no answer from a member that its pool has as alive.
-    #[doc(hidden)]
     pub fn is_unreachable(&self, name: &str) -> bool {
         self.membership.lan().is_unreachable(name)
     }
 
     /// Whether this agent waits for a call to compare its services with the catalog.
-    #[doc(hidden)]
     pub fn is_comparison(&self, id: CallId) -> bool {
         matches!(self.cx.call_origin(id), Some(Origin::ReadCatalog(_)))
     }

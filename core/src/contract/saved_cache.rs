@@ -28,13 +28,11 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::excerpt::{Excerpt, Subject, Update};
 
-#[doc(hidden)]
 pub use self::file::CacheFile;
 pub(crate) use self::file::{CacheFileError, Head, Reader};
 use crate::wire::subscription::Grant;
 
 /// The default of the age up to which restored views answer.
-#[doc(hidden)]
 pub const AGE_MAX: Duration = Duration::from_hours(72);
 
 /// The path of the file in the data directory.
@@ -148,7 +146,6 @@ impl CacheJob {
     }
 
     /// The same without a copy in memory. Returns the length of the file.
-    #[doc(hidden)]
     pub fn write(
         mut self,
         mut answers: Vec<SavedAnswer>,

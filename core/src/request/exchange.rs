@@ -232,7 +232,6 @@ impl<'a> Exchange<'a> {
     }
 
     /// The service that the request has looked up, if the answer has no instance.
-    #[doc(hidden)]
     pub fn missed_service(
         &self,
         answer: &Answer,

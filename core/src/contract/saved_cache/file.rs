@@ -57,7 +57,6 @@ pub(crate) enum CacheFileError {
 }
 
 /// The bytes of a file, which the shell provides.
-#[doc(hidden)]
 pub trait CacheFile: Read + Seek {}
 
 impl<T: Read + Seek> CacheFile for T {}

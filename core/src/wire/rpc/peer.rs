@@ -104,7 +104,6 @@ impl Kinship {
 
     /// The same in the caller's own datacenter. A recovery may lack the writes of a client agent, which therefore decides
     /// whether to follow it.
-    #[doc(hidden)]
     pub fn in_own_datacenter(expected: &Origins, datacenter: &str, clusters: &[ClusterId]) -> Self {
         let kinship = Self::of(expected, datacenter, clusters);
         let is_current = expected.get(datacenter).is_none_or(|it| clusters.last() == Some(it));

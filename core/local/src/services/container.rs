@@ -280,7 +280,9 @@ impl LocalServices {
             }
         }
         if registrar.verdicts.remove(id) != verdict {
-            new.iter().for_each(|it| self.save_container_service(registrar, id, it));
+            for it in &new {
+                self.save_container_service(registrar, id, it);
+            }
         }
         registrar.verdicts.extend(verdict.map(|it| (id.to_owned(), it)));
         if let Some((_, outcome)) = condition {

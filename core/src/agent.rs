@@ -530,7 +530,10 @@ impl Agent {
         self.events.cancel(id);
         self.membership.cancel(id);
         match &mut self.role {
-            Role::Server(server) => server.cancel(id),
+            Role::Server(server) => {
+                self.cx.cancel_call(id);
+                server.cancel(id);
+            }
             Role::Client(client) => client.cancel(&mut self.cx, id),
         }
     }

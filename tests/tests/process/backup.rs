@@ -134,9 +134,9 @@ fn a_backup_of_another_cluster_needs_force_unless_this_one_has_succeeded_it() {
     let old = Agent::dev();
     old.put("/v1/kv/colour", "green");
     let before = save(&old, "before");
+    let new = Agent::dev();
     // The times of entries have steps of a second.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    let new = Agent::dev();
     old.put("/v1/kv/colour", "red");
     let beside = save(&old, "beside");
     new.put("/v1/kv/colour", "blue");

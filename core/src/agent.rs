@@ -45,7 +45,7 @@ use crate::contract::formats::Formats;
 use crate::contract::input::Input;
 use crate::contract::output::Output;
 use crate::contract::reply::Reply;
-use crate::contract::start::{LogState, Start, Started};
+use crate::contract::start::{LogState, RestoredAnswers, Start};
 use crate::cx::calls::{CallResult, Origin, Target};
 use crate::cx::pending::{PendingOperatorCall, PendingRead, ServerRequest};
 use crate::cx::{Cx, TRAVEL_MAX};
@@ -91,6 +91,15 @@ pub struct Restored {
     pub services: Vec<ServiceDefinition>,
     /// The checks in the configuration.
     pub checks: Vec<CheckDefinition>,
+}
+
+/// The result of [`Agent::start`].
+#[derive(Debug)]
+pub struct Started {
+    /// The agent.
+    pub agent: Agent,
+    /// `None`: it saves no cache.
+    pub answers: Option<RestoredAnswers>,
 }
 
 impl Agent {

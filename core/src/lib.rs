@@ -46,7 +46,7 @@ mod server;
 pub mod view;
 mod wire;
 
-pub use agent::{Agent, Restored};
+pub use agent::{Agent, Restored, Started};
 pub use contract::call::Call;
 pub use contract::config::{Config, Encryption};
 pub use contract::event::Event;

@@ -8,7 +8,7 @@ use tribune_gossip::Sighting;
 use super::Agent;
 use super::role::Role;
 use crate::common::copies::Process;
-use crate::contract::call::Source;
+use crate::contract::call::{Call, Source};
 use crate::contract::input::Input;
 use crate::contract::reply::Restart;
 use crate::cx::calls::{CallResult, Errand, Origin};
@@ -40,7 +40,7 @@ impl Agent {
     }
 
     /// The clusters that this agent expects. The shell sends each call only to a peer of its
-    /// [kinship](Call::kinship), because an address may have a new owner.
+    /// [kinship](crate::rpc::Call::kinship), because an address may have a new owner.
     pub const fn origins(&self) -> &Origins {
         self.cx.directory.origins()
     }
@@ -172,7 +172,7 @@ impl Agent {
             self.on_call_result(result);
         }
         for (position, input) in inputs.into_iter().enumerate() {
-            if let Input::Request { id, call: crate::Call::Read { .. }, .. } = input
+            if let Input::Request { id, call: Call::Read { .. }, .. } = input
                 && position < outdated
             {
                 self.cx.reply(id, Restart::Outdated);

@@ -58,7 +58,7 @@ pub struct RetryPolicy {
 /// What the shell does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Action {
-    /// Submit [`Call::NeedsRejoin`], and pass the reply to [`Joiner::on_checked`].
+    /// Submit [`Call::NeedsRejoin`](crate::Call::NeedsRejoin), and pass the reply to [`Joiner::on_checked`].
     Check,
     /// Submit [the call](Source::call) for these addresses, and then call [`Joiner::on_joined`].
     Join(Source),

@@ -252,7 +252,7 @@ pub enum Due {
     /// Those of its pool, in this order.
     Pool(Vec<SocketAddr>),
     /// [Those that it knows](Standing::servers_after). Most servers do not answer it, so it may have missed a
-    /// change of the gossip key. After the grant, it [takes the keys](gossip_changes) and joins these servers.
+    /// change of the gossip key. After the grant, it [takes the keys](crate::security::gossip_changes) and joins these servers.
     Alone,
 }
 

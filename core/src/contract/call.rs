@@ -201,7 +201,7 @@ impl Call {
 /// Where addresses come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Source {
-    /// The [members that the agent has stored](members_to_store).
+    /// The [members that the agent has stored](crate::background::join::members_to_store).
     Stored,
     /// All of `retry_join`.
     All,

@@ -1,11 +1,4 @@
 //! The keys and certificates of an agent. The shell stores them, and reports each change.
-//!
-//! | module | decides |
-//! | --- | --- |
-//! | [`admission`] | which agent gets a certificate, and with which names |
-//! | [`renewal`] | when and where an agent asks for one |
-//! | [`duty`], [`keys`] | when a server changes its cluster keys, and in which steps |
-//! | [`derived`] | which tokens and gossip keys a rotation replaces |
 
 use std::collections::BTreeMap;
 

@@ -4,11 +4,10 @@ use tribune_base::id::{LogId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_state::Format;
 
-use crate::agent::Agent;
 use crate::contract::saved_cache::{CacheFile, CacheScope, SavedAnswer};
 use crate::contract::security::Security;
 
-/// All that [`Agent::start`] needs besides the configuration and the disk.
+/// All that [`Agent::start`](crate::Agent::start) needs besides the configuration and the disk.
 #[allow(missing_debug_implementations, reason = "it borrows a file")]
 pub struct Start<'a> {
     /// Determines all random numbers of the agent.
@@ -56,15 +55,6 @@ pub struct CacheSource<'a> {
     pub age_max: Duration,
     /// `None`: there is no file.
     pub file: Option<&'a mut dyn CacheFile>,
-}
-
-/// The result of [`Agent::start`].
-#[derive(Debug)]
-pub struct Started {
-    /// The agent.
-    pub agent: Agent,
-    /// `None`: it saves no cache.
-    pub answers: Option<RestoredAnswers>,
 }
 
 /// The last answers in the saved cache, for the [store](crate::fallback::Store) of the shell.

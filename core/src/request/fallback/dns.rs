@@ -130,7 +130,7 @@ impl Store<AnswerKey> {
         self.on_change((self.entries.len() != count).then_some(CacheChange::Revocation));
     }
 
-    /// The answers for the [saved cache](saved_cache).
+    /// The answers for the [saved cache](crate::saved_cache).
     pub fn save(&mut self, view: &View, now: Instant) -> Vec<SavedAnswer> {
         (self.unsaved, self.reported) = (None, None);
         let mut answers = Vec::with_capacity(self.entries.len());

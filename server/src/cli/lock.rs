@@ -93,16 +93,14 @@ impl Lock {
             let result = self.run_locked(&mut contender, &program, terminal).await;
             let left = contender.leave().await;
             let (cause, status) = result?;
-            let outcome = self.outcome(status, terminal);
-            left?;
-            self.trace(terminal, "Cleanup succeeded");
+            let outcome = self.outcome(status, terminal).and(left);
             if matches!(cause, Cause::Interrupted)
                 && outcome.as_ref().is_err_and(|it| i32::from(it.code) == 128 + SIGTERM)
             {
                 // A shell shows the same code, but systemd counts only the signal as a clean stop.
                 _ = emulate_default_handler(SIGTERM);
             }
-            outcome
+            outcome.inspect(|()| self.trace(terminal, "Cleanup succeeded"))
         })
     }
 

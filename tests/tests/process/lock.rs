@@ -76,6 +76,9 @@ fn lock_reports_the_results_of_its_command_and_cleans_up() {
     check(&agent, "lock -shell=false l /nope", 1, "no such file");
     assert_eq!(agent.get("/v1/kv/l?recurse").status, 404);
     assert_eq!(agent.get("/v1/session/list").text().trim(), "[]");
+    // A failed release does not hide the code of the command.
+    let line = format!("kill -KILL {}; exit 7", agent.pid());
+    assert_eq!(agent.cli(&["lock", "l", &line]).status.code(), Some(7));
 }
 
 #[test]

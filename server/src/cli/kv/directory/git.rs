@@ -73,7 +73,8 @@ impl Checkout {
             let mut git = Command::new("git");
             // In a hook, these variables are relative to another directory.
             git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
-            // The checkout of a job often belongs to another user. Only a monitor would let it run a program here.
+            // The checkout of a job often belongs to another user. Its settings must not run a monitor or a fetch.
+            git.env("GIT_ALLOW_PROTOCOL", "");
             git.args(["-c", "safe.directory=*", "-c", "core.fsmonitor="]);
             git.args(["ls-files", "-z", "--recurse-submodules"]);
             let names =

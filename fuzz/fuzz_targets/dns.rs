@@ -12,7 +12,7 @@ use tribune_api::http::Method::{Post, Put};
 use tribune_api::query::QuerySource;
 use tribune_core::View;
 use tribune_fuzz::{Api, fuzz_target};
-use tribune_io::dns::{DnsView, Responder, Source, Transport};
+use tribune_io::edge::dns::{DnsView, Responder, Source, Transport};
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((flags, packet)) = bytes.split_first() else { return };

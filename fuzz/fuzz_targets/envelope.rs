@@ -4,8 +4,8 @@
 
 use tribune_base::id::{Index, LogId, Term};
 use tribune_fuzz::{Edit, edit, fuzz_target};
+use tribune_io::disk::snapshot;
 use tribune_io::gossip::{self, Key, Keyring};
-use tribune_io::snapshot;
 
 fuzz_target!(|edits: Vec<Edit<'_>>| {
     let (last, chunks) = (LogId::new(Term(2), Index(3)), [&b"one"[..], b"two"]);

@@ -6,7 +6,7 @@ use tribune_api::login::{ClaimRules, Config};
 use tribune_base::hcl::Value;
 use tribune_base::time::WallTime;
 use tribune_fuzz::fuzz_target;
-use tribune_io::login::{Jwt, PublicKey};
+use tribune_io::edge::login::{Jwt, PublicKey};
 
 /// The public key of RFC 8037, appendix A.2.
 const KEY: &str =

@@ -41,12 +41,11 @@ use snapshots::{SnapshotTask, Snapshots};
 use sources::Sources;
 use upload::UploadReservation;
 
-pub use crate::disk::storage::Storage;
-
 use crate::affinity::AgentThread;
 use crate::check::{alias, docker};
 use crate::clock::Clock;
 use crate::disk::raft_log;
+use crate::disk::storage::Storage;
 use crate::disk::wal::{self, Wal};
 use crate::edge::dns;
 use crate::edge::forwarded::ForwardedRequests;

@@ -11,7 +11,6 @@ use tribune_core::background::join::{Action, Joiner, Report, Settings};
 use tribune_core::call::Source;
 use tribune_core::{Call, PoolKind, Reply};
 
-pub use crate::address::{resolve, with_port};
 use crate::handle::AgentHandle;
 
 /// Which addresses an attempt needs.

@@ -6,7 +6,7 @@
 //! This crate executes the agent's outputs and returns the results as inputs. The agent makes the
 //! decisions.
 //! The crate is generic over the network and the disk: production uses [`net::TokioNet`]
-//! and [`wal::MappedWal`], and tests use simulated ones. All other code is the same in both.
+//! and [`disk::wal::MappedWal`], and tests use simulated ones. All other code is the same in both.
 //!
 //! ```text
 //!   connections ──> [ http ] ──┐   view    ┌── [ dns ] <── packets
@@ -25,7 +25,7 @@
 #![deny(unsafe_code)]
 
 mod accept;
-mod address;
+pub mod address;
 mod admission;
 mod affinity;
 pub mod backup;
@@ -54,7 +54,3 @@ mod shares;
 pub mod tail;
 mod throttle;
 pub mod tls;
-
-pub use self::disk::{format0, lock, raft_log, rotate, snapshot, storage, wal};
-pub use self::edge::{cache, dns, http, login, protection};
-pub use self::observe::{log, meter, monitor, observer};

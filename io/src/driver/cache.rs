@@ -10,7 +10,8 @@ use tribune_core::Input;
 use tribune_core::saved_cache::{self, CacheJob};
 use tribune_core::start::RestoredAnswers;
 
-use super::{Checks, Driver, Storage};
+use super::{Checks, Driver};
+use crate::disk::storage::Storage;
 use crate::disk::wal::Wal;
 use crate::handle::ToAgent;
 use crate::net::Net;

@@ -12,9 +12,10 @@ use tribune_core::Input;
 use tribune_core::admission::Claim;
 use tribune_raft::SnapshotMeta;
 
-use super::{SAVE_RETRY, Storage};
+use super::SAVE_RETRY;
 use crate::admission::MemoryBudget;
 use crate::disk::damage::is_temporary;
+use crate::disk::storage::Storage;
 use crate::handle::ToAgent;
 
 /// One operation on a snapshot.

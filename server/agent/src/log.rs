@@ -23,8 +23,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 use tribune_api::agent::LogLevel;
-use tribune_io::monitor::{Line, Monitor};
-use tribune_io::rotate::RotatingFile;
+use tribune_io::disk::rotate::RotatingFile;
+use tribune_io::observe::monitor::{Line, Monitor};
 
 use crate::config::Log;
 use crate::platform::SYSLOG_PATH;

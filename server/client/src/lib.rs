@@ -405,7 +405,7 @@ impl Endpoint {
 /// Completes `address` to `host:port`. The default host is 127.0.0.1, and the default port is `port`.
 fn complete(address: &str, port: u16) -> String {
     let host = if address.starts_with(':') { "127.0.0.1" } else { "" };
-    tribune_io::join::with_port(&format!("{host}{address}"), port)
+    tribune_io::address::with_port(&format!("{host}{address}"), port)
 }
 
 async fn handshake<S, B: RequestBody>(stream: S) -> Result<http1::SendRequest<B>, String>

@@ -127,7 +127,7 @@ impl Server<'_> {
 pub(crate) fn address_in_pod() -> Option<String> {
     let port =
         crate::variable("KUBERNETES_SERVICE_PORT").and_then(|it| it.parse().ok()).unwrap_or(443);
-    Some(tribune_io::join::with_port(&crate::variable("KUBERNETES_SERVICE_HOST")?, port))
+    Some(tribune_io::address::with_port(&crate::variable("KUBERNETES_SERVICE_HOST")?, port))
 }
 
 impl From<String> for Error {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 use tribune_api::operator::{HALTED, UNSETTLED_VOTE_TAG};
 use tribune_client::blocking::block_on;
-use tribune_io::join::with_port;
+use tribune_io::address::with_port;
 
 use super::client::{Client, RequestError};
 use super::target::Target;

@@ -50,7 +50,7 @@ use tribune_core::output::StateHash;
 use tribune_core::saved_cache::{self, CacheScope};
 use tribune_core::start::{CacheSource, Start};
 use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion};
-use tribune_io::cache::AnswerCache;
+use tribune_io::edge::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
 use tribune_state::{Format, Snapshot};
 

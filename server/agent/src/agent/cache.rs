@@ -6,7 +6,7 @@ use std::{fs, io};
 use tracing::warn;
 use tribune_core::saved_cache::{self, CacheScope};
 use tribune_core::start::CacheSource;
-use tribune_io::storage;
+use tribune_io::disk::storage;
 
 use crate::config::Config;
 

@@ -12,12 +12,12 @@ use tracing::info;
 use tribune_api::admission::HttpAdmission;
 use tribune_api::plan::Context;
 use tribune_base::rng::Rng;
-use tribune_io::dns::{self as dns_server, Catalog, Recursion, Server as DnsServer};
+use tribune_io::edge::dns::{self as dns_server, Catalog, Recursion, Server as DnsServer};
+use tribune_io::edge::http::{self, Api, Reloads};
+use tribune_io::edge::protection::{AuditLog, Protection, RateLimiter};
 use tribune_io::edge::xds;
 use tribune_io::handle::AgentHandle;
-use tribune_io::http::{self, Api, Reloads};
 use tribune_io::net::{Net as _, TokioNet, with_ipv6};
-use tribune_io::protection::{AuditLog, Protection, RateLimiter};
 use tribune_io::tls::HttpsListener;
 
 use super::reload::LiveSettings;

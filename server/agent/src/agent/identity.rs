@@ -4,7 +4,8 @@ use std::path::Path;
 
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::Digest;
-use tribune_io::{entropy, storage};
+use tribune_io::disk::storage;
+use tribune_io::entropy;
 use tribune_raft::Configuration;
 
 use super::{Failed, read_optional};

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use tracing::warn;
 use tribune_core::background::join::{STORE_INTERVAL, members_to_store};
 use tribune_core::{Call, PoolKind, Reply};
+use tribune_io::disk::storage;
 use tribune_io::handle::AgentHandle;
-use tribune_io::storage;
 
 use super::read_optional;
 use crate::config::Config;

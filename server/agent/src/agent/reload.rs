@@ -7,9 +7,9 @@ use tracing::{error, info, warn};
 use tribune_api::{acl, dns};
 use tribune_base::time::Duration;
 use tribune_core::Call;
-use tribune_io::dns::Settings;
+use tribune_io::edge::dns::Settings;
+use tribune_io::edge::http::Reloads;
 use tribune_io::handle::AgentHandle;
-use tribune_io::http::Reloads;
 use tribune_io::limit::Connections;
 use tribune_local::Reload;
 

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use tokio::sync::mpsc;
 use tribune_base::id::NodeId;
-use tribune_io::format0;
-use tribune_io::lock::Lock;
-use tribune_io::storage::{FileStorage, LOG};
-use tribune_io::wal::{Event, MemoryWal, Wal};
+use tribune_io::disk::format0;
+use tribune_io::disk::lock::Lock;
+use tribune_io::disk::storage::{FileStorage, LOG};
+use tribune_io::disk::wal::{Event, MemoryWal, Wal};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 
 use self::raft_files::{Opened, newest_configuration};

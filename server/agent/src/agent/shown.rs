@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tribune_acl::Access;
 use tribune_base::duration;
-use tribune_io::observer::Settings;
+use tribune_io::observe::observer::Settings;
 
 use super::settings::VERSION;
 use crate::config::{Config, JoinSource, Listen};

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
 
 use tokio::net::UnixListener;
-use tribune_io::storage;
+use tribune_io::disk::storage;
 
 use super::Failed;
 use crate::config::UnixSocket;

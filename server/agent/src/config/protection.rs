@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use serde_json::Value;
 use tribune_base::duration;
-use tribune_io::protection::{Limit, Rate, Rates, SinkConfig};
-use tribune_io::rotate::Rotation;
+use tribune_io::disk::rotate::Rotation;
+use tribune_io::edge::protection::{Limit, Rate, Rates, SinkConfig};
 
 use super::check::Checker;
 

@@ -11,9 +11,9 @@ use tribune_base::secret::Secret;
 use tribune_cloud::join::Provider;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
-use tribune_io::http::Timeouts;
+use tribune_io::disk::wal;
+use tribune_io::edge::http::Timeouts;
 use tribune_io::rpc::GossipNetworks;
-use tribune_io::wal;
 use tribune_state::Format;
 use tribune_state::history::HEALTH_MAX;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribune_api::agent::Telemetry;
-use tribune_io::rotate::Rotation;
+use tribune_io::disk::rotate::Rotation;
 
 use super::check::Checker;
 

@@ -4,7 +4,7 @@ use hyper::Method;
 use serde_json::Value;
 use tribune_base::json::items;
 use tribune_base::text::parse_bool;
-use tribune_io::join::with_port;
+use tribune_io::address::with_port;
 
 use super::{PAGES_MAX, Provider};
 use crate::kubernetes::Kubernetes;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 use tribune_base::time::Duration;
-use tribune_io::join::resolve;
+use tribune_io::address::resolve;
 use tribune_io::tail;
 
 use crate::config::JoinSource;

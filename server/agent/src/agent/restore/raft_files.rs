@@ -17,12 +17,12 @@ use tribune_base::id::{Index, NodeId};
 use tribune_base::time::Duration;
 use tribune_core::identity::SERVER_DIRECTORY;
 use tribune_io::disk::damage::{self, DAMAGED};
+use tribune_io::disk::raft_log;
 use tribune_io::disk::scrub;
+use tribune_io::disk::snapshot::{self, LoadError, Loaded};
+use tribune_io::disk::storage::{LOG, SNAPSHOTS};
+use tribune_io::disk::wal::{Event, Found, MappedWal, Options, Replacement, WITNESS, Wal};
 use tribune_io::driver::PEERS;
-use tribune_io::raft_log;
-use tribune_io::snapshot::{self, LoadError, Loaded};
-use tribune_io::storage::{LOG, SNAPSHOTS};
-use tribune_io::wal::{Event, Found, MappedWal, Options, Replacement, WITNESS, Wal};
 use tribune_raft::{Configuration, Payload, SnapshotMeta};
 use tribune_state::{Format, Store};
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribune_acl::ClusterKeys;
 use tribune_base::json;
 use tribune_core::background::renewal::Standing;
-use tribune_io::storage;
+use tribune_io::disk::storage;
 use tribune_io::tls::Material;
 use tribune_io::tls::issue::parse_keys;
 

@@ -61,7 +61,7 @@ use tribune_io::entropy::{self, Ids};
 use tribune_io::gossip::{Guard, Strictness, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::net::Net as _;
-use tribune_io::rpc::{AgentNet, Port, Preamble, Rpc};
+use tribune_io::rpc::{AgentNet, Port};
 
 use crate::config::Config;
 use crate::log;
@@ -181,7 +181,7 @@ fn run_agent<S: Storage>(
     log_start(&config, found.node_id);
     let (wal, wal_events) = (found.wal, found.wal_events);
     let (log, entropy) = (wal.state(), ids.draw());
-    let rpc = rpc(&config, Preamble::new(settings.id.into(), &config.datacenter), files);
+    let rpc = settings::rpc(&config, settings.id, settings::rpc_limits(&config, files));
     let on_edge = edge.handle().clone();
     let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
     let security = credentials.security();
@@ -208,7 +208,7 @@ fn run_agent<S: Storage>(
         dns,
     };
     let (core, max_format, is_read_replica) = (found.core, config.max_format, config.read_replica);
-    let joins = !(config.join.retry_join.is_empty() && config.join.start_join.is_empty());
+    let joins = settings::has_join_addresses(&config);
     let mut cache = SavedCache::open(&config);
     let agent = move || {
         let start = Start {
@@ -248,18 +248,6 @@ fn log_start(config: &Config, id: NodeId) {
         version = settings::VERSION,
         "Tribune agent running"
     );
-}
-
-/// Returns the state of the connections to other agents. Client agents follow the `fast_failover` of each server.
-fn rpc(config: &Config, ours: Preamble, files: OpenFiles) -> Rpc {
-    let ours = if answers_probes(config) { ours.answering_probes() } else { ours };
-    Rpc::new(ours, settings::rpc(config, files))
-        .with_gossip_from(&config.gossip_networks)
-        .with_probes(!config.server || config.raft.fast_failover)
-}
-
-const fn answers_probes(config: &Config) -> bool {
-    config.server && config.raft.fast_failover
 }
 
 /// Returns the encryption of a gossip pool, if it has any: the keyring on disk, or else a new one with the
@@ -311,7 +299,7 @@ fn spawn<S: Storage>(
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|it| Failed::new("threads cannot be started", it))?;
     let listen = settings::rpc_listen(config);
-    let waiting_max = answers_probes(config).then(|| files.waiting_max());
+    let waiting_max = settings::answers_probes(config).then(|| files.waiting_max());
     let engine = Engine::new(config.containers.endpoint.clone());
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
     let thread = thread::Builder::new().name("node".into()).spawn(move || {

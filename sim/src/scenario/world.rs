@@ -6,6 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tribune_agent::config::JoinSource;
 use tribune_base::time::Duration;
 
 use super::program::{Cluster, Endpoint, Programs, port};
@@ -85,6 +86,8 @@ impl<'a> World<'a> {
         for (machine, settings) in scenario.settings.configs.iter().enumerate() {
             let host = host(&scenario, machine, seed, TurmoilNet::tapped(tap.clone()).over(&links));
             let (running, mut settings) = (host.clone(), settings.clone());
+            settings.join.retry_join =
+                host.retry_join().iter().cloned().map(JoinSource::Address).collect();
             if scenario.random_clients.is_some() {
                 settings.acl = access(seed);
             }

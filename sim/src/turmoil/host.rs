@@ -5,7 +5,6 @@ use std::io::Cursor;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tribune_agent::agent::settings as production;
@@ -18,7 +17,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::background::join::{self, RetryPolicy};
 use tribune_core::call::Source;
 use tribune_core::config::Wan;
-use tribune_core::saved_cache::{self, CacheScope};
+use tribune_core::saved_cache;
 use tribune_core::start::{CacheSource, Start};
 use tribune_core::{Agent, Config, PoolKind, Restored};
 use tribune_io::clock::Clock;
@@ -212,16 +211,18 @@ impl Host {
         if let Some(authority) = &profile.authority {
             parts.rpc.set_tls(self.tls(authority)?);
         }
+        let settings = profile.settings.as_deref();
+        let file = saved_cache.as_mut().map(|it| it as _);
         let start = Start {
             seed,
             now: Instant::START,
             max_format: Format::NEWEST,
             entropy: Some(parts.ids.draw()),
             log: parts.wal.state(),
-            has_join_addresses: profile.settings.is_some(),
+            has_join_addresses: settings.is_some_and(production::has_join_addresses),
             is_read_replica: false,
             security: None,
-            cache: profile.settings.as_deref().and_then(|it| cache_source(it, &mut saved_cache)),
+            cache: settings.and_then(production::cache_source).map(|it| CacheSource { file, ..it }),
         };
         let started = Agent::start(config, restored(found)?, start);
         let (driver, handle) = Driver::start(started, Clock::simulated(), parts);
@@ -234,13 +235,18 @@ impl Host {
         Err(driver.run().await.into())
     }
 
+    /// The names in its `retry_join`. A single server has none.
+    pub(crate) fn retry_join(&self) -> &[String] {
+        if self.client || 1 < self.servers.len() { &self.servers } else { &[] }
+    }
+
     fn join_pools(&self, agent: &AgentHandle, (lan, wan): (Duration, Duration)) {
-        if self.client || 1 < self.servers.len() {
+        if !self.retry_join().is_empty() {
             tokio::spawn(join(
                 agent.clone(),
                 PoolKind::Lan,
                 self.client,
-                self.servers.clone(),
+                self.retry_join().to_vec(),
                 lan,
             ));
         }
@@ -327,14 +333,10 @@ impl Host {
         let started = STARTED + super::now();
         let mut config = production::agent(&settings, context, id, (open, open), started);
         config.raft.append_bytes_max = APPEND_BYTES_MAX;
-        let (preamble, is_fast) =
-            (Preamble::new(id.into(), &config.datacenter), settings.raft.fast_failover);
-        let preamble =
-            if settings.server && is_fast { preamble.answering_probes() } else { preamble };
         Setup {
             config,
             dns: production::dns(&settings),
-            rpc: Rpc::new(preamble, Limits::default()).with_probes(self.client || is_fast),
+            rpc: production::rpc(&settings, id, Limits::default()),
             retry_intervals: (settings.join.retry_interval, settings.join.retry_interval_wan),
         }
     }
@@ -438,17 +440,6 @@ const APPEND_BYTES_MAX: usize = 32 << 10;
 
 /// The wall clock at the beginning of a run.
 const STARTED: WallTime = WallTime(1_700_000_000_000);
-
-/// Returns what a client agent saves of its cache, with the file that it has found.
-fn cache_source<'a>(
-    settings: &tribune_agent::config::Config,
-    file: &'a mut Option<Cursor<Bytes>>,
-) -> Option<CacheSource<'a>> {
-    let (scope, age_max) = (settings.catalog.saved_cache, settings.catalog.saved_cache_age_max);
-    let saves =
-        !settings.server && scope != CacheScope::Off && settings.limits.views_max_size != Some(0);
-    saves.then(|| CacheSource { scope, age_max, file: file.as_mut().map(|it| it as _) })
-}
 
 fn any_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)

@@ -8,6 +8,7 @@ use tribune_core::saved_cache::{self, CacheScope};
 use tribune_core::start::CacheSource;
 use tribune_io::disk::storage;
 
+use super::settings;
 use crate::config::Config;
 
 /// What the agent saves, and what it has saved before.
@@ -21,11 +22,10 @@ impl SavedCache {
     /// Opens the file. `None`: the agent saves no cache. It then removes the file, which would miss all later revocations.
     pub(super) fn open(config: &Config) -> Option<Self> {
         let path = config.data_dir.as_ref().filter(|_| !config.dev)?.join(saved_cache::PATH);
-        let scope = config.catalog.saved_cache;
-        if config.server || scope == CacheScope::Off || config.limits.views_max_size == Some(0) {
+        let Some(CacheSource { scope, age_max, .. }) = settings::cache_source(config) else {
             storage::discard(&path);
             return None;
-        }
+        };
         // A file that cannot be emptied may have missed a revocation.
         let file = match fs::File::options().read(true).write(true).open(&path) {
             Ok(file) => Some(file),
@@ -36,7 +36,7 @@ impl SavedCache {
                 None
             }
         };
-        Some(Self { scope, age_max: config.catalog.saved_cache_age_max, file })
+        Some(Self { scope, age_max, file })
     }
 
     pub(super) fn source(&mut self) -> CacheSource<'_> {

@@ -10,7 +10,9 @@ use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Encryption;
 use tribune_core::config::{SEGMENT_META, Wan};
-use tribune_io::rpc::Limits;
+use tribune_core::saved_cache::CacheScope;
+use tribune_core::start::CacheSource;
+use tribune_io::rpc::{Limits, Preamble, Rpc};
 use tribune_state::Autopilot;
 
 use super::files::OpenFiles;
@@ -131,8 +133,35 @@ fn wan(config: &Config, encryption: Encryption) -> Option<Wan> {
     Some(Wan { address: config.advertise_addr_wan, port, gossip, encryption })
 }
 
+/// Whether the configuration names members of the LAN pool to join.
+pub const fn has_join_addresses(config: &Config) -> bool {
+    !config.join.retry_join.is_empty() || !config.join.start_join.is_empty()
+}
+
+/// Returns what the agent saves of its cache, still without its file. `None`: it saves nothing.
+pub fn cache_source<'a>(config: &Config) -> Option<CacheSource<'a>> {
+    let scope = config.catalog.saved_cache;
+    if config.server || scope == CacheScope::Off || config.limits.views_max_size == Some(0) {
+        return None;
+    }
+    Some(CacheSource { scope, age_max: config.catalog.saved_cache_age_max, file: None })
+}
+
+/// Returns the state of the connections to other agents. Client agents follow the `fast_failover` of each server.
+pub fn rpc(config: &Config, id: NodeId, limits: Limits) -> Rpc {
+    let ours = Preamble::new(id.into(), &config.datacenter);
+    let ours = if answers_probes(config) { ours.answering_probes() } else { ours };
+    Rpc::new(ours, limits)
+        .with_gossip_from(&config.gossip_networks)
+        .with_probes(!config.server || config.raft.fast_failover)
+}
+
+pub(super) const fn answers_probes(config: &Config) -> bool {
+    config.server && config.raft.fast_failover
+}
+
 /// Returns the limits for RPC connections from other agents.
-pub(super) fn rpc(config: &Config, files: OpenFiles) -> Limits {
+pub(super) fn rpc_limits(config: &Config, files: OpenFiles) -> Limits {
     let default = Limits::default();
     // A client agent forwards the values and transactions of its clients.
     let body_len_max = config.limits.kv_max_value_size.max(config.limits.txn_max_req_len);

@@ -5,6 +5,7 @@ pub(crate) mod calls;
 pub(crate) mod deadlines;
 pub(crate) mod directory;
 pub(crate) mod local_writes;
+pub(crate) mod outage;
 pub(crate) mod own_writes;
 pub(crate) mod pending;
 pub(crate) mod rechecks;

@@ -27,6 +27,7 @@ use crate::contract::saved_cache::{
 };
 use crate::cx::Cx;
 use crate::cx::calls::CUT_OFF_MAX;
+use crate::cx::outage::confirmation_max;
 use crate::cx::pending::Pending;
 use crate::view::render::RequestId;
 use crate::view::shown::{Contact, LocalViews};
@@ -100,7 +101,7 @@ impl Lookups {
             (Some(view), None)
                 if !is_cut_off && (is_new || lease_until.is_none_or(|it| it <= now)) =>
             {
-                self.patience_ends.get_or_insert_with(|| now + patience(cx));
+                self.patience_ends.get_or_insert_with(|| now + confirmation_max(cx));
                 if let Some(end) = lease_until {
                     self.link.renewal.on_lookup(now, end, &mut cx.rng);
                 }
@@ -283,7 +284,7 @@ impl Lookups {
             cx.pending.take(id);
             cx.reply(id, Restart::Subscribed { is_new: it.is_new });
         }
-        self.patience_ends = self.asking.values().map(|it| it.arrived + patience(cx)).min();
+        self.patience_ends = self.asking.values().map(|it| it.arrived + confirmation_max(cx)).min();
     }
 
     /// Restarts the blocking queries of a view that has changed or is gone.
@@ -360,7 +361,7 @@ impl Lookups {
         self.follow_clock(cx);
         let (now, size_max) = (cx.now(), cx.config().context.views_max);
         self.link.restore(cx, confirmation);
-        self.link.joins_until = now + patience(cx);
+        self.link.joins_until = now + confirmation_max(cx);
         self.follow_own(now, nearby.1);
         self.change_table(cx, nearby, |table, knowledge| {
             table.restore(now, subjects, size_max, knowledge);
@@ -458,12 +459,6 @@ impl Lookups {
 
 const fn requests_of(view: ViewId) -> RangeInclusive<(ViewId, RequestId)> {
     (view, RequestId(0))..=(view, RequestId(u64::MAX))
-}
-
-/// How long a lookup waits for a confirmation. With access control, that is long enough to notice a silent server
-/// and to ask another one.
-fn patience(cx: &Cx) -> Duration {
-    Duration::from_millis(if cx.acl().is_on() { 3_000 } else { 500 })
 }
 
 /// The least time until the agent asks for a refused view again. A new token may not have reached the server yet.

@@ -24,7 +24,7 @@ use crate::wire::server_tags::ServerTags;
 #[derive(Debug)]
 pub(crate) struct ServerDirectory {
     /// The datacenter of this agent.
-    datacenter: Arc<str>,
+    pub(super) datacenter: Arc<str>,
     /// The leader, if it is another server.
     leader: Option<ServerId>,
     servers: BTreeMap<ServerId, KnownServer>,
@@ -69,7 +69,7 @@ struct RemoteGeneration {
 pub(crate) struct KnownServer {
     /// Its name in the pool that it is known from.
     name: Arc<str>,
-    datacenter: Arc<str>,
+    pub(super) datacenter: Arc<str>,
     /// Where it listens for calls, as `ip:port`.
     address: Arc<str>,
     tags: ServerTags,
@@ -78,7 +78,7 @@ pub(crate) struct KnownServer {
     /// Until then other servers are preferred, because a call could not be delivered.
     unreachable_until: Instant,
     /// Whether the last call has got no response, and the pool was not joined since.
-    is_silent: bool,
+    pub(super) is_silent: bool,
     distance: Option<Duration>,
     /// Orders servers that are equally near.
     tie_breaker: u64,
@@ -358,25 +358,6 @@ impl ServerDirectory {
         std::mem::replace(&mut self.is_shut_out, false)
     }
 
-    /// Whether this is a server of another datacenter, of whose servers none has answered its last call.
-    pub(crate) fn is_out_of_reach(&self, id: ServerId) -> bool {
-        let remote = self.get(id).filter(|it| it.datacenter != self.datacenter && it.is_silent);
-        remote.is_some_and(|it| {
-            self.in_datacenter(&it.datacenter).all(|(_, it)| it.is_silent || !it.is_alive())
-        })
-    }
-
-    /// Whether no server of this datacenter is known, or most do not answer calls or probes. They may have moved.
-    pub(crate) fn are_silent(&self, is_suspect: impl Fn(&str) -> bool) -> bool {
-        let answering = self.own_servers().filter(|(_, it)| !it.is_silent && !is_suspect(&it.name));
-        answering.count() * 2 < self.own_servers().count().max(1)
-    }
-
-    /// Whether no server of this datacenter has answered its last call.
-    pub(crate) fn are_all_silent(&self) -> bool {
-        self.own_servers().all(|(_, it)| it.is_silent)
-    }
-
     /// Updates how far away the servers are, by their names.
     pub(crate) fn set_distances(&mut self, distance: impl Fn(&str) -> Option<Duration>) {
         for server in self.servers.values_mut() {
@@ -513,7 +494,10 @@ impl ServerDirectory {
     }
 
     /// The servers of a datacenter, in the order of their ids.
-    fn in_datacenter(&self, name: &str) -> impl Iterator<Item = (ServerId, &KnownServer)> {
+    pub(super) fn in_datacenter(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = (ServerId, &KnownServer)> {
         let there = self.servers.iter().filter(move |(_, it)| *it.datacenter == *name);
         there.map(|(id, it)| (*id, it))
     }

@@ -13,7 +13,6 @@ use tribune_api::coordinate::NodeCoordinate;
 use tribune_api::diagnosis::{self, Finding};
 use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
-use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant};
@@ -30,6 +29,7 @@ use crate::contract::output::Output;
 use crate::contract::security::{KEY_VERSION_TAG, Security};
 use crate::cx::Cx;
 use crate::cx::calls::{Origin, Target};
+use crate::cx::outage::are_most_silent_in_gossip;
 use crate::view::render::RequestId;
 use crate::wire::pool_kind::PoolKind;
 use crate::wire::rpc::{Call, Reply};
@@ -302,13 +302,13 @@ impl Gossip {
     }
 
     /// The address of each server that is alive, and the version of its cluster keys. The list is empty if most of
-    /// them are silent: a member with an old gossip key can keep them alive, by passing on the probes.
+    /// them are silent.
     pub(crate) fn answering_servers(&self) -> Vec<(SocketAddr, u64)> {
         let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
         let alive = self.members().filter(|it| it.status == Status::Alive);
         let servers: Vec<_> = alive.filter(|it| ServerTags::of(it).is_some()).collect();
         let silent = servers.iter().filter(|it| self.pool.is_silent(&it.name)).count();
-        if servers.len() < 2 * silent && !bug!(S13) {
+        if are_most_silent_in_gossip(servers.len(), silent) {
             return Vec::new();
         }
         servers.iter().map(|it| (it.addr, version(it).unwrap_or(0))).collect()

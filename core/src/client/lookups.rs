@@ -313,6 +313,8 @@ impl Lookups {
             self.deadlines.remove(&(deadline, id));
         }
         self.asking.remove(&id);
+        debug_assert_eq!(self.by_view.len(), self.parked.len(), "the index by view is wrong");
+        debug_assert_eq!(self.deadlines.len(), self.parked.len(), "a query has not one deadline");
     }
 
     pub(crate) fn handle_timeout(&mut self, cx: &mut Cx) {

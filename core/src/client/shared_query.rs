@@ -99,6 +99,16 @@ impl SharedQueries {
         self.deadlines.remove(&(deadline(batch.since, batch.wait), first));
         self.sent.insert((batch.key.clone(), first));
         batch.send(cx, first);
+        debug_assert_eq!(
+            self.gathering.len(),
+            self.deadlines.len(),
+            "a batch has not one deadline"
+        );
+        debug_assert_eq!(
+            self.sent.len() + self.gathering.len(),
+            self.batches.len(),
+            "a batch is not either sent or gathering"
+        );
     }
 
     /// The call in the name of `first` has ended. Returns its batch, if it has one.

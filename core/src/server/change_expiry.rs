@@ -33,6 +33,7 @@ impl ChangeExpiry {
     /// Call this about once a second, with the index of the state.
     pub(super) fn advance(&mut self, now: Instant, index: Index) {
         while let Some((_, index)) = self.samples.pop_front_if(|it| it.0 + AGE_MAX <= now) {
+            debug_assert!(self.expired < index, "expired changes would return");
             self.expired = index;
         }
         if self.samples.back().map_or(self.expired, |it| it.1) < index {

@@ -47,6 +47,7 @@ impl UserEvents {
             self.received.pop_front();
         }
         self.received.push_back(received);
+        debug_assert!(self.received.len() <= EVENTS_MAX, "the events grow without a limit");
         self.waiting.retain(|id, (list, _)| match list.answer(&self.received, true) {
             Some(response) => {
                 let reply = if cx.acl().is_on() {

@@ -46,6 +46,7 @@ impl FairQueue {
         let place = Place { is_new, ticket };
         self.queues.entry(id).or_default().insert(place, key);
         self.waiting.insert(ticket, (id, place));
+        debug_assert_eq!(self.rotation.len(), self.queues.len(), "a queue has not one turn");
         ticket
     }
 

@@ -176,6 +176,7 @@ impl Feeds {
             self.ids.remove(&feed.subject);
             self.watches.cancel(id);
         }
+        debug_assert_eq!(self.ids.len(), self.feeds.len(), "a subject has not one feed");
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -129,7 +129,7 @@ impl Agent {
         }
         match (log, agent.role.server_mut()) {
             (LogState::Incomplete(lost), Some(server)) => {
-                server.consensus_mut().update(&mut agent.cx, |raft, _| raft.begin_repair(lost));
+                server.consensus_mut().begin_repair(&mut agent.cx, lost);
             }
             (LogState::Damaged, Some(server)) => server.consensus_mut().on_log_lost(),
             (LogState::Complete, _) | (_, None) => {}
@@ -605,8 +605,6 @@ impl Agent {
             (Origin::Findings(name), Role::Server(server)) => {
                 server.on_findings(&name, result.ok());
             }
-            (Origin::Sync(id), Role::Server(_)) => local.on_sync_result(cx, id, result),
-            (Origin::ReadCatalog(id), Role::Server(_)) => local.on_catalog_result(cx, id, result),
             (origin, Role::Server(server)) => {
                 let ended = CallResult { origin, target, result, was_slow };
                 server.on_call_result(cx, membership, local, ended);

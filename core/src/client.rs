@@ -66,14 +66,44 @@ impl Client {
 
     /// Processes an input that concerns only one role, and ignores those for servers.
     pub(crate) fn handle(&mut self, cx: &Cx, input: Input) {
-        if let Input::Handshake { address, clusters } = input {
-            self.home.on_handshake(address, clusters);
-        } else if let Input::Missed(services) = input {
-            self.lookups.on_missed(services);
-        } else if let Input::AnswersChanged(change) = input {
-            self.saving.on_answers_changed(change);
-        } else if let Input::CacheSaved(result) = input {
-            self.end_cache_save(cx, result);
+        match input {
+            Input::Handshake { address, clusters } => self.home.on_handshake(address, clusters),
+            Input::Missed(services) => self.lookups.on_missed(services),
+            Input::AnswersChanged(change) => self.saving.on_answers_changed(change),
+            Input::CacheSaved(result) => self.end_cache_save(cx, result),
+            Input::Unchanged { .. }
+            | Input::Rendered(_)
+            | Input::Message { .. }
+            | Input::CallCancelled(_)
+            | Input::ConnectionClosed { .. }
+            | Input::SnapshotRead { .. }
+            | Input::SnapshotWritten { .. }
+            | Input::SnapshotInstalled { .. }
+            | Input::SnapshotDamaged { .. }
+            | Input::SnapshotSaved { .. }
+            | Input::Probed(..)
+            | Input::Damaged(_)
+            | Input::Hashed(_)
+            | Input::Persisted(_)
+            | Input::NoSpace(_)
+            | Input::Space => {}
+            Input::Request { .. }
+            | Input::Cancel(_)
+            | Input::Tolerated(_)
+            | Input::DnsUsed
+            | Input::Packet { .. }
+            | Input::KeyringExecuted { .. }
+            | Input::Response { .. }
+            | Input::Call { .. }
+            | Input::Checked { .. }
+            | Input::Engine(_)
+            | Input::Saved(_)
+            | Input::SaveFailed(_)
+            | Input::Security(_)
+            | Input::WallClock(_)
+            | Input::Denied { .. }
+            | Input::ListLimit(_)
+            | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
         }
     }
 

@@ -78,7 +78,7 @@ impl Agent {
     /// Tells a running server that its log is [incomplete](crate::start::LogState::Incomplete).
     pub fn begin_repair(&mut self, lost: LogId) {
         if let Role::Server(server) = &mut self.role {
-            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair(lost));
+            server.consensus_mut().begin_repair(&mut self.cx, lost);
         }
     }
 

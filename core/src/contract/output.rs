@@ -168,7 +168,8 @@ pub enum Output {
     Stop {
         /// Why it stops, if another agent has its id or its name. The text has the remedy.
         refusal: Option<String>,
-        /// The last cache to save, after a save that is in progress.
+        /// The last cache to save, after a save that is in progress. Without one, an [`Output::SaveCache`] can still
+        /// follow in this step, and the shell waits for that too.
         cache: Option<Box<CacheJob>>,
     },
     /// Run this on another thread, and report [`Input::Hashed`](crate::Input::Hashed).

@@ -425,6 +425,11 @@ impl Consensus {
         self.raft.last().index == Index(0)
     }
 
+    /// The log is [incomplete](crate::start::LogState::Incomplete).
+    pub(crate) fn begin_repair(&mut self, cx: &mut Cx, lost: LogId) {
+        self.update(cx, |raft, _| raft.begin_repair(lost));
+    }
+
     /// The shell has passed an empty log in place of a damaged one.
     pub(crate) const fn on_log_lost(&mut self) {
         self.had_damaged_log = true;

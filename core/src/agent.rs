@@ -578,7 +578,7 @@ impl Agent {
             && is_answer
             && matches!(target, Target::AnyServer | Target::Server(_))
         {
-            client.saving.allow_saves();
+            client.saved_cache.allow_saves();
         }
         match (origin, role) {
             (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),

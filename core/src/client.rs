@@ -3,7 +3,7 @@
 //! `lookups` keeps the [local views](crate::wire::subscription) current, and has the lookups that wait for them. `link` sends
 //! its polls, `table` stores its views, and `shared_rows` their rows. `amendment` adds what no leader has recorded.
 //!
-//! `shared_query` lets equal blocking queries share a call, and `tokens` knows what tokens permit. `saving` lets the views and
+//! `shared_query` lets equal blocking queries share a call, and `tokens` knows what tokens permit. `saved_cache` lets the views and
 //! the last answers outlive the process. `home` is the cluster of the agent.
 
 mod amendment;
@@ -14,7 +14,7 @@ pub(crate) mod moves;
 pub(crate) mod problem_tag;
 pub(crate) mod recovery_follower;
 pub(crate) mod save_schedule;
-mod saving;
+mod saved_cache;
 pub(crate) mod shared_query;
 mod shared_rows;
 mod table;
@@ -27,7 +27,7 @@ use self::home::Home;
 use self::lookups::Lookups;
 use self::moves::ClientMoves;
 use self::problem_tag::ProblemTag;
-use self::saving::SavedCacheState;
+use self::saved_cache::SavedCacheState;
 use self::shared_query::SharedQueries;
 use self::tokens::Tokens;
 use crate::common::files::Files;
@@ -46,7 +46,7 @@ pub(crate) struct Client {
     pub(crate) moves: ClientMoves,
     pub(crate) tokens: Tokens,
     pub(crate) lookups: Lookups,
-    pub(crate) saving: SavedCacheState,
+    pub(crate) saved_cache: SavedCacheState,
     pub(crate) shared_queries: SharedQueries,
     problem_tag: ProblemTag,
 }
@@ -58,7 +58,7 @@ impl Client {
             moves: ClientMoves::new(cx, files),
             tokens: Tokens::default(),
             lookups: Lookups::default(),
-            saving: SavedCacheState::default(),
+            saved_cache: SavedCacheState::default(),
             shared_queries: SharedQueries::default(),
             problem_tag: ProblemTag::default(),
         }
@@ -69,7 +69,7 @@ impl Client {
         match input {
             Input::Handshake { address, clusters } => self.home.on_handshake(address, clusters),
             Input::Missed(services) => self.lookups.on_missed(services),
-            Input::AnswersChanged(change) => self.saving.on_answers_changed(change),
+            Input::AnswersChanged(change) => self.saved_cache.on_answers_changed(change),
             Input::CacheSaved(result) => self.end_cache_save(cx, result),
             Input::Unchanged { .. }
             | Input::Rendered(_)
@@ -203,7 +203,7 @@ impl Client {
 
     pub(crate) fn on_clock_set(&mut self, cx: &Cx) {
         self.lookups.follow_clock(cx);
-        self.saving.on_clock_set();
+        self.saved_cache.on_clock_set();
     }
 
     /// Forgets a client that has closed its connection.

@@ -50,7 +50,7 @@ pub mod platform;
 mod release;
 pub mod resolver;
 pub mod rpc;
-mod shares;
+mod semaphore;
 pub mod tail;
 mod throttle;
 pub mod tls;

@@ -22,7 +22,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use self::hosts::Hosts;
 use crate::memory;
-use crate::shares::{Shares, acquire};
+use crate::semaphore::{KeyedSemaphore, acquire};
 
 /// Returns the addresses of `host:port`.
 ///
@@ -60,9 +60,9 @@ struct Resolver {
     ask: Box<dyn Fn(&str) -> Answer + Send + Sync>,
     stack_len: usize,
     names: Mutex<BTreeMap<String, Name>>,
-    answered: Lane,
-    unknown: Lane,
-    silent: Lane,
+    answered: ThreadLimit,
+    unknown: ThreadLimit,
+    silent: ThreadLimit,
     /// The threads of rule 4.
     local: Arc<Semaphore>,
     hosts: Hosts,
@@ -98,9 +98,9 @@ struct Lookup {
 }
 
 /// The threads for the names with one [`History`].
-struct Lane {
+struct ThreadLimit {
     threads: Arc<Semaphore>,
-    domains: Shares,
+    domains: KeyedSemaphore,
 }
 
 impl Resolver {
@@ -125,9 +125,9 @@ impl Resolver {
             ask: Box::new(ask),
             stack_len,
             names: Mutex::default(),
-            answered: Lane::new(threads),
-            unknown: Lane::new(threads / 2),
-            silent: Lane::new(threads / 4),
+            answered: ThreadLimit::new(threads),
+            unknown: ThreadLimit::new(threads / 2),
+            silent: ThreadLimit::new(threads / 4),
             local: Arc::new(Semaphore::new((threads / 32).max(2))),
             hosts: Hosts::new("/etc/hosts".into()),
         }
@@ -176,7 +176,7 @@ impl Resolver {
     }
 
     async fn begin(self: &Arc<Self>, host: &str, lookup: &Arc<Lookup>) -> io::Result<Instant> {
-        let lane = match lookup.history {
+        let limit = match lookup.history {
             History::Answered => &self.answered,
             History::Unknown => &self.unknown,
             History::Silent => &self.silent,
@@ -186,7 +186,7 @@ impl Resolver {
         };
         let permits = tokio::select! {
             biased;
-            [share, thread] = lane.acquire(host) => (Some(share), thread),
+            [share, thread] = limit.acquire(host) => (Some(share), thread),
             Some(thread) = local => (None, thread),
         };
         let (this, host, lookup) = (Arc::clone(self), host.to_owned(), Arc::clone(lookup));
@@ -208,9 +208,12 @@ impl Resolver {
     }
 }
 
-impl Lane {
+impl ThreadLimit {
     fn new(threads: usize) -> Self {
-        Self { threads: Arc::new(Semaphore::new(threads)), domains: Shares::new(threads * 3 / 4) }
+        Self {
+            threads: Arc::new(Semaphore::new(threads)),
+            domains: KeyedSemaphore::new(threads * 3 / 4),
+        }
     }
 
     /// Waits for a part of the share of the name's domain, and then for a thread.

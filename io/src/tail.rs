@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time;
 use tribune_base::time::Duration;
 
-use crate::shares::Shares;
+use crate::semaphore::KeyedSemaphore;
 
 /// Returns a pipe: the reader for the agent, and the writer for the program. The program uses it
 /// for both stdout and stderr, so that the lines keep their order.
@@ -85,7 +85,7 @@ async fn spawn_with<T: Send + 'static>(
     mut command: Command,
     wrap: fn(Child) -> T,
 ) -> io::Result<T> {
-    static STARTS: Shares = Shares::new(2);
+    static STARTS: KeyedSemaphore = KeyedSemaphore::new(2);
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let permit = STARTS.acquire(&program).await;
     let (runtime, (sender, started)) = (Handle::current(), oneshot::channel());

@@ -458,7 +458,7 @@ const IO_LAYERS: &[&str] = &[
     "limit",
     "platform",
     "memory",
-    "shares",
+    "semaphore",
     "resolver",
     "address",
     "net",

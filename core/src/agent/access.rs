@@ -110,7 +110,7 @@ impl Agent {
             && !self.cx.acl().is_on()
         {
             self.cx.event(Event::TokenChanged(None));
-            client.saving.allow_saves();
+            client.saved_cache.allow_saves();
         }
         *self.cx.acl_mut() = new;
         self.backlog.outdate();

@@ -62,16 +62,16 @@ impl Client {
         source: CacheSource<'_>,
     ) -> RestoredAnswers {
         let CacheSource { scope, age_max, file } = source;
-        self.saving.scope = scope;
+        self.saved_cache.scope = scope;
         let Some(file) = file.filter(|_| scope != CacheScope::Off) else {
             return RestoredAnswers { all: Vec::new(), age_max };
         };
         // The new file lacks what this agent may no longer use.
-        self.saving.schedule.on_change(Some(CacheChange::Names));
-        self.saving.keeps_file = true;
+        self.saved_cache.schedule.on_change(Some(CacheChange::Names));
+        self.saved_cache.keeps_file = true;
         let all = self.read_cache(cx, nearby, age_max, file).unwrap_or_else(|reason| {
             // The clock may be ahead.
-            self.saving.keeps_file &= matches!(reason, CacheFileError::Expired);
+            self.saved_cache.keeps_file &= matches!(reason, CacheFileError::Expired);
             let advice = "The agent fills its cache again from its servers.";
             warn_of_cache(cx, &format!("{reason}, and is ignored"), advice);
             Vec::new()
@@ -93,13 +93,13 @@ impl Client {
                 "Set the clock. Until then, tokens that expire get no answers from this file.";
             warn_of_cache(cx, "has a date in the future, so its age is unknown", advice);
         }
-        let saving = &mut self.saving;
+        let saved_cache = &mut self.saved_cache;
         let subjects = iter::from_fn(|| reader.next_subject()).filter_map(|mut it| {
-            saving.in_file.extend(it.views.iter().map(|it| it.token));
+            saved_cache.in_file.extend(it.views.iter().map(|it| it.token));
             it.views.retain(|it| !is_clock_behind || it.grant.expires.is_none());
-            let is_covered = saving.scope.covers(&it.subject);
+            let is_covered = saved_cache.scope.covers(&it.subject);
             // Keys that are no longer to be saved leave the disk at once.
-            saving.keeps_file &= is_covered;
+            saved_cache.keeps_file &= is_covered;
             is_covered.then_some(it)
         });
         let mut subjects = subjects.peekable();
@@ -117,25 +117,25 @@ impl Client {
         }
         for saved in &tokens {
             self.tokens.add_to_watch(saved.token);
-            self.saving.in_file.insert(saved.token);
+            self.saved_cache.in_file.insert(saved.token);
             if is_clock_behind && saved.expires.is_some() {
                 answers.retain(|it| it.key.token() != saved.token);
             }
         }
-        self.saving.tokens = tokens;
+        self.saved_cache.tokens = tokens;
         self.review_restored_tokens(cx);
         Ok(answers)
     }
 
     pub(crate) fn end_cache_save(&mut self, cx: &Cx, result: Result<usize, String>) {
-        let Self { saving, tokens, .. } = self;
-        saving.schedule.end(cx.now(), result.as_ref().ok().copied());
-        saving.error = result.err();
-        if saving.error.is_none() {
-            saving.in_file = mem::take(&mut saving.in_next_file);
+        let Self { saved_cache, tokens, .. } = self;
+        saved_cache.schedule.end(cx.now(), result.as_ref().ok().copied());
+        saved_cache.error = result.err();
+        if saved_cache.error.is_none() {
+            saved_cache.in_file = mem::take(&mut saved_cache.in_next_file);
         } else if cx.acl().is_on() {
             // The file may outlast the views whose server would report the end of their token.
-            for token in &saving.in_file {
+            for token in &saved_cache.in_file {
                 tokens.add_to_watch(*token);
             }
         }
@@ -147,17 +147,17 @@ impl Client {
         local: &LocalServices,
         is_acting: bool,
     ) -> Option<CacheJob> {
-        let change = self.lookups.take_change(self.saving.scope);
-        self.saving.schedule.on_change(change);
+        let change = self.lookups.take_change(self.saved_cache.scope);
+        self.saved_cache.schedule.on_change(change);
         let changed = self.tokens.take_changed();
-        if self.saving.error.is_some() && !changed.is_disjoint(&self.saving.in_file) {
-            self.saving.schedule.on_change(Some(CacheChange::Revocation));
+        if self.saved_cache.error.is_some() && !changed.is_disjoint(&self.saved_cache.in_file) {
+            self.saved_cache.schedule.on_change(Some(CacheChange::Revocation));
         }
-        if self.saving.schedule.is_in_use() {
+        if self.saved_cache.schedule.is_in_use() {
             let token = cx.acl().dns_token().map(|it| it.digest);
             let is_known = self.tokens.version_of(token).is_some();
-            if mem::replace(&mut self.saving.knows_dns_token, is_known) != is_known {
-                self.saving.schedule.on_change(Some(CacheChange::Names));
+            if mem::replace(&mut self.saved_cache.knows_dns_token, is_known) != is_known {
+                self.saved_cache.schedule.on_change(Some(CacheChange::Names));
             }
         }
         (is_acting && self.next_save() <= cx.now()).then(|| self.cache_job(cx, local))
@@ -165,12 +165,13 @@ impl Client {
 
     /// The cache to save after the agent has stopped, and after any save in progress has ended.
     pub(crate) fn last_cache_job(&mut self, cx: &Cx, local: &LocalServices) -> Option<CacheJob> {
-        (self.may_save() && self.saving.schedule.is_in_use()).then(|| self.cache_job(cx, local))
+        (self.may_save() && self.saved_cache.schedule.is_in_use())
+            .then(|| self.cache_job(cx, local))
     }
 
     /// That the last save has failed.
     pub(crate) fn cache_finding(&self, cx: &Cx) -> Option<Finding> {
-        let (node, error) = (&cx.config().name, self.saving.error.as_ref()?);
+        let (node, error) = (&cx.config().name, self.saved_cache.error.as_ref()?);
         let problem =
             format!("{node} cannot write the file {PATH} in its data directory: {error}.");
         let advice = "Check the disk. After a restart without servers, the agent will lack the changes since its last save.";
@@ -179,8 +180,8 @@ impl Client {
 
     /// Drops the restored answers of a token that has expired, or has other permissions than before the restart.
     pub(super) fn review_restored_tokens(&mut self, cx: &mut Cx) {
-        let Self { tokens, saving, .. } = self;
-        saving.tokens.retain(|saved| {
+        let Self { tokens, saved_cache, .. } = self;
+        saved_cache.tokens.retain(|saved| {
             let current = tokens.version_of(saved.token);
             let has_ended = saved.expires.is_some_and(|it| it <= cx.wall())
                 || current.is_some_and(|it| it != saved.version);
@@ -193,33 +194,33 @@ impl Client {
 
     /// When a save is due, or a token of the restored answers expires.
     pub(super) fn poll_cache_timeout(&self, cx: &Cx) -> Instant {
-        let expiry = self.saving.tokens.iter().filter_map(|it| it.expires).min();
+        let expiry = self.saved_cache.tokens.iter().filter_map(|it| it.expires).min();
         let expiry =
             expiry.map(|it| cx.now() + Duration::from_millis(it.0.saturating_sub(cx.wall().0)));
         self.next_save().min(expiry.unwrap_or(Instant::NEVER))
     }
 
     fn may_save(&self) -> bool {
-        self.saving.scope != CacheScope::Off && !self.saving.keeps_file
+        self.saved_cache.scope != CacheScope::Off && !self.saved_cache.keeps_file
     }
 
     fn next_save(&self) -> Instant {
         if !self.may_save() {
             return Instant::NEVER;
         }
-        self.saving.schedule.due(self.lookups.is_cut_off())
+        self.saved_cache.schedule.due(self.lookups.is_cut_off())
     }
 
     fn cache_job(&mut self, cx: &Cx, local: &LocalServices) -> CacheJob {
-        let Self { tokens, lookups, saving, .. } = self;
-        saving.schedule.on_change(lookups.take_change(saving.scope));
-        let tokens: Vec<_> = tokens.to_saved().chain(saving.tokens.iter().copied()).collect();
-        let subjects = lookups.to_saved(saving.scope, local);
+        let Self { tokens, lookups, saved_cache, .. } = self;
+        saved_cache.schedule.on_change(lookups.take_change(saved_cache.scope));
+        let tokens: Vec<_> = tokens.to_saved().chain(saved_cache.tokens.iter().copied()).collect();
+        let subjects = lookups.to_saved(saved_cache.scope, local);
         let of_views = subjects.iter().flat_map(|it| &it.1).map(|it| it.token);
         let dns_token = cx.acl().dns_token().map(|it| it.digest);
-        saving.in_next_file = of_views.chain([dns_token]).collect();
+        saved_cache.in_next_file = of_views.chain([dns_token]).collect();
         let head = Head::new(cx.config(), cx.origin, lookups.confirmation(cx));
-        CacheJob { head, subjects, tokens, has_revocation: saving.schedule.begin() }
+        CacheJob { head, subjects, tokens, has_revocation: saved_cache.schedule.begin() }
     }
 }
 

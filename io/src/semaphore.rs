@@ -6,30 +6,30 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The same number of permits for each key.
-pub(crate) struct Shares {
+pub(crate) struct KeyedSemaphore {
     permits: usize,
     /// The keys whose permits are held or awaited.
     in_use: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
 
-impl Shares {
+impl KeyedSemaphore {
     pub(crate) const fn new(permits: usize) -> Self {
         Self { permits, in_use: Mutex::new(BTreeMap::new()) }
     }
 
     pub(crate) async fn acquire(&self, key: &str) -> OwnedSemaphorePermit {
-        acquire(&self.share_of(key)).await
+        acquire(&self.semaphore_of(key)).await
     }
 
-    fn share_of(&self, key: &str) -> Arc<Semaphore> {
+    fn semaphore_of(&self, key: &str) -> Arc<Semaphore> {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(share) = in_use.get(key).and_then(Weak::upgrade) {
-            return share;
+        if let Some(semaphore) = in_use.get(key).and_then(Weak::upgrade) {
+            return semaphore;
         }
         in_use.retain(|_, it| 0 < it.strong_count());
-        let share = Arc::new(Semaphore::new(self.permits));
-        in_use.insert(key.to_owned(), Arc::downgrade(&share));
-        share
+        let semaphore = Arc::new(Semaphore::new(self.permits));
+        in_use.insert(key.to_owned(), Arc::downgrade(&semaphore));
+        semaphore
     }
 }
 

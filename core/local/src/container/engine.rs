@@ -240,7 +240,7 @@ impl Inspection {
         let (config, state) = (&all["Config"], &all["State"]);
         let labels = entries(&config["Labels"]).filter(|it| it.0.starts_with(label::PREFIX));
         let variables = config["Env"].as_array().into_iter().flatten();
-        let variables = variables.filter_map(|it| label::variable(text(it).split_once('=')?));
+        let variables = variables.filter_map(|it| label::variable(text(it)));
         let started = time(&state["StartedAt"]);
         let seconds = |it: i64| Duration::from_secs(u64::try_from(it).unwrap_or(u64::MAX).min(DAY));
         let mut ports = BTreeMap::new();

@@ -76,7 +76,7 @@ pub(super) fn offer(container: &Inspection, place: Option<&Inspection>, host: &H
         if !is_reachable(&it) && it.own("NAME").is_none() && (count != 0 || !is_asked) {
             continue;
         }
-        if let Err(why) = offer.add(it, (container, place), 1 < count, host) {
+        if let Err(why) = offer.add(it, container, place, 1 < count, host) {
             offer.problems.push(format!("port {}: {why}", it.port.number));
         }
     }
@@ -88,7 +88,8 @@ impl Offer {
     fn add(
         &mut self,
         settings: OfPort<'_>,
-        (container, place): (&Inspection, &Inspection),
+        container: &Inspection,
+        place: &Inspection,
         is_one_of_several: bool,
         host: &Host,
     ) -> Result<(), String> {
@@ -102,8 +103,7 @@ impl Offer {
         let is_for_others = container.ports.keys().any(|it| !it.is_udp)
             && TCP_CHECKS.iter().all(|it| settings.own(it).is_none());
         let target = locate(tcp).ok().filter(|_| !is_udp || has_tcp || !is_for_others);
-        let mut service =
-            settings.service(container, (address, target), is_one_of_several, host)?;
+        let mut service = settings.service(container, address, target, is_one_of_several, host)?;
         let is_taken = |id: &str| self.services.iter().any(|it| it.id == id);
         if is_udp && has_tcp && is_taken(&service.id) {
             service.id += UDP_SUFFIX;
@@ -125,7 +125,8 @@ impl Offer {
 }
 
 /// The part of an environment variable that the agent keeps. Its value may be a secret, unless it is a setting.
-pub(super) fn variable((name, value): (&str, &str)) -> Option<(String, String)> {
+pub(super) fn variable(assignment: &str) -> Option<(String, String)> {
+    let (name, value) = assignment.split_once('=')?;
     let (_, key) = split(name)?;
     let value = if is_setting(&key) { value } else { key.starts_with("CHECK_").then_some("-")? };
     Some((name.to_owned(), value.to_owned()))
@@ -205,7 +206,8 @@ impl<'a> OfPort<'a> {
     fn service(
         self,
         container: &Inspection,
-        (address, target): (SocketAddr, Option<SocketAddr>),
+        address: SocketAddr,
+        target: Option<SocketAddr>,
         is_one_of_several: bool,
         host: &Host,
     ) -> Result<ServiceDefinition, String> {

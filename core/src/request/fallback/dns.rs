@@ -17,7 +17,8 @@ use crate::view::View;
 impl AnswerKey {
     /// The key of a question. `form` has all parts of its packet that the records depend on.
     pub fn new(
-        (attempt, view): (&Attempt, &View),
+        attempt: &Attempt,
+        view: &View,
         question: &Question<'_>,
         config: &Config,
         form: Vec<u8>,
@@ -187,7 +188,8 @@ mod tests {
         fn patience(
             &mut self,
             key: &AnswerKey,
-            (view, now): (&View, Instant),
+            view: &View,
+            now: Instant,
             config: &Config,
         ) -> Option<Duration> {
             let plan = self.0.plan(now, key, &key.terms(view, config), false);
@@ -197,7 +199,8 @@ mod tests {
         fn repeat(
             &mut self,
             key: &AnswerKey,
-            (view, now): (&View, Instant),
+            view: &View,
+            now: Instant,
             config: &Config,
         ) -> Option<Response> {
             Some(self.0.repeat(now, key, &key.terms(view, config))?.response)
@@ -242,15 +245,15 @@ mod tests {
     fn failing_servers_are_asked_once_a_second_until_they_answer() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
-        assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(TIMEOUT));
+        assert_eq!(last.patience(&key(0), &view, at(1), &config), Some(TIMEOUT));
         last.record(&key(0), at(1), Rcode::ServFail, &response(b"failure"));
-        assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap().body, "first");
-        let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), (&view, at(it)), &config));
+        assert_eq!(last.repeat(&key(0), &view, at(2), &config).unwrap().body, "first");
+        let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), &view, at(it), &config));
         assert_eq!(waits, [Duration::ZERO, OUTAGE_TIMEOUT, Duration::ZERO].map(Some));
         last.record(&key(0), at(1_002), Rcode::NoError, &response(b"second"));
-        assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(TIMEOUT));
+        assert_eq!(last.patience(&key(0), &view, at(1_004), &config), Some(TIMEOUT));
         last.record(&key(0), at(1_004), Rcode::NxDomain, &response(b""));
-        assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.0.len), (None, 0));
+        assert_eq!((last.repeat(&key(0), &view, at(1_005), &config), last.0.len), (None, 0));
     }
 
     #[test]
@@ -259,7 +262,7 @@ mod tests {
         let mut last = with_one_answer();
         last.record(&key(0).with_format(1), at(1), Rcode::NoError, &response(b"second"));
         let mut repeat =
-            |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap().body;
+            |it| last.repeat(&key(0).with_format(it), &view, at(2), &config).unwrap().body;
         assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
         let other_type = AnswerKey { form: vec![2], ..key(0) };
         last.record(&other_type.with_format(2), at(3), Rcode::NxDomain, &response(b""));
@@ -270,8 +273,8 @@ mod tests {
     fn long_after_a_failure_the_servers_get_their_usual_time() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
-        last.repeat(&key(0), (&view, at(1)), &config).unwrap();
-        assert_eq!(last.patience(&key(0), (&view, at(60_000)), &config), Some(TIMEOUT));
+        last.repeat(&key(0), &view, at(1), &config).unwrap();
+        assert_eq!(last.patience(&key(0), &view, at(60_000), &config), Some(TIMEOUT));
     }
 
     #[test]
@@ -280,7 +283,7 @@ mod tests {
             let (mut context, mut config) = (Context::new("dc1", "c1"), Config::new("dc1"));
             change(&mut context, &mut config);
             let view = View::new(context.into());
-            with_one_answer().repeat(&key(0), (&view, at(2_000)), &config).is_some()
+            with_one_answer().repeat(&key(0), &view, at(2_000), &config).is_some()
         };
         assert!(is_repeated(|it, _| it.acl.mode = Mode::Enforcing));
         assert!(!is_repeated(|it, _| {

@@ -97,7 +97,7 @@ pub(super) fn answer_key(
         let subnet = client.edns.as_ref().and_then(|it| it.subnet.as_deref()).unwrap_or_default();
         let form = [&spelled.to_ascii_lowercase(), kind_and_class, subnet].concat();
         let format = u32::from(client.edns.is_some()) << 16 | client.len_max as u32;
-        Some(AnswerKey::new((attempt, view), question, config, form).with_format(format))
+        Some(AnswerKey::new(attempt, view, question, config, form).with_format(format))
     })
 }
 

@@ -147,12 +147,8 @@ impl ClusterKey {
                 "The key cannot be rotated: other datacenters would not trust the new CA.",
             ));
         }
-        if keys.secure
-            && let Some(name) = server_of_earlier_release(&client).map_err(failed)?
-        {
-            return Err(Failure::new(format!(
-                "The key cannot be rotated yet: {name} has an earlier release, and would not get the new management token. Upgrade all servers first."
-            )));
+        if keys.secure {
+            require_upgraded_servers(&client)?;
         }
         let of_chart =
             client.get("/v1/catalog/service/consul", &[("node-meta", "tribune-managed-by:helm")]);
@@ -173,14 +169,26 @@ impl ClusterKey {
     }
 }
 
-/// The name of a running server that does not replace what follows from a key.
-fn server_of_earlier_release(client: &Client) -> Result<Option<String>, RequestError> {
-    let members = client.get("/v1/agent/members", &[]).and_then(Reply::json::<Vec<Value>>)?;
-    let earlier = members.iter().find(|it| {
-        let is_alive = it["Status"] == 1;
-        is_alive && it["Tags"]["role"] == "consul" && it["Tags"][ORDERS_WRITES_TAG].is_null()
-    });
-    Ok(earlier.and_then(|it| it["Name"].as_str()).map(str::to_owned))
+/// Fails if a running server does not replace what follows from a key, or if the token may hide such a server.
+fn require_upgraded_servers(client: &Client) -> Result<(), Failure> {
+    let failed = |error: RequestError| format!("Error listing the members: {error}");
+    let reply = client.get("/v1/agent/members", &[]).map_err(failed)?;
+    let is_filtered = reply.is_filtered;
+    for member in reply.json::<Vec<Value>>().map_err(failed)? {
+        let (is_alive, tags) = (member["Status"] == 1, &member["Tags"]);
+        if is_alive && tags["role"] == "consul" && tags[ORDERS_WRITES_TAG].is_null() {
+            let name = member["Name"].as_str().unwrap_or_default();
+            return Err(Failure::new(format!(
+                "The key cannot be rotated yet: {name} has an earlier release, and would not get the new management token. Upgrade all servers first."
+            )));
+        }
+    }
+    if is_filtered {
+        return Err(Failure::new(
+            "This token hides some members, so it is unknown whether all servers are upgraded. Use a token with node:read for all nodes.",
+        ));
+    }
+    Ok(())
 }
 
 impl Show {

@@ -113,3 +113,18 @@ fn the_first_join_token_is_in_no_log() {
     agent.signal("TERM");
     agent.wait();
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_rotation_needs_a_token_that_shows_the_releases_of_the_servers() {
+    let founder = Founder::start();
+    let rotate = |rules: &str| {
+        let token = founder.new_token(&format!(r#"acl = "write" operator = "read" {rules}"#));
+        text(founder.server.cli(&["cluster-key", "rotate", "-token", &token]))
+    };
+    let refusal = rotate("");
+    assert!(refusal.contains("node:read"), "{refusal}");
+    assert!(founder.cli("cluster-key status", &[]).contains("stable"));
+    let begun = rotate(r#"node_prefix "" { policy = "read" }"#);
+    assert!(begun.starts_with("The rotation has begun"), "{begun}");
+}

@@ -206,14 +206,18 @@ impl Walk<'_> {
 
     /// Adds an error if the file that was just read may be a local secret, and no pattern asks for it.
     fn refuse_secret(&mut self, name: &str, git_ignores: bool) {
-        let why = if self.exclusions.includes(name) {
+        if self.exclusions.includes(name) {
             return;
-        } else if git_ignores && !self.checkout.tracks(name) {
-            "git ignores this file"
+        }
+        let is_wanted = if git_ignores { self.checkout.tracks(name) } else { Ok(true) };
+        let why = if let Err(error) = is_wanted {
+            format!("git ignores this file unless it is committed, which is unknown: {error}")
+        } else if is_wanted == Ok(false) {
+            "git ignores this file".to_owned()
         } else if self.found.files.get(name).is_some_and(|it| PRIVATE_KEY.is_match(it)) {
-            "this file has a private key"
+            "this file has a private key".to_owned()
         } else if Path::new(name).ends_with(".envrc") {
-            "this file has the variables of a local shell"
+            "this file has the variables of a local shell".to_owned()
         } else {
             return;
         };

@@ -351,7 +351,12 @@ fn an_apply_takes_a_committed_file_that_a_pattern_matches_and_knows_the_patterns
     let mut apply = desk.place.command("kv apply -prefix=a c/web", &[]);
     apply.env("HOME", desk.place.dir.join("home")).env_remove("XDG_CONFIG_HOME");
     let log = desk.place.start(&mut apply).ends(1, "db.local: git ignores");
-    assert!(log.contains("db.conf: git ignores"), "{log}");
+    assert!(log.contains("db.conf: git ignores this file. To skip"), "{log}");
+
+    let log = desk.place.start(apply.env("PATH", "/nonexistent")).ends(1, "git cannot be run");
+    assert!(log.contains("pool.conf: git ignores this file unless it is committed"), "{log}");
+    desk.place.write("c/.git/index", "damaged");
+    desk.run("kv apply -prefix=a c/web").ends(1, "`git ls-files` fails with");
     assert_eq!(desk.stored(), "a/pool.conf:1");
 }
 

@@ -15,8 +15,8 @@ pub(super) struct Checkout {
     ignored: Vec<Gitignore>,
     submodules: BTreeSet<PathBuf>,
     root: PathBuf,
-    /// The files of the repository, by their paths below `root`.
-    tracked: OnceCell<BTreeSet<String>>,
+    /// The files of the repository, by their paths below `root`, or why git has not listed them.
+    tracked: OnceCell<Result<BTreeSet<String>, String>>,
 }
 
 impl Checkout {
@@ -68,23 +68,31 @@ impl Checkout {
 
     /// Whether the repository has the file with this path below the root. Patterns do not apply to such a file. Only git
     /// itself can tell.
-    pub(super) fn tracks(&self, name: &str) -> bool {
-        let list = || {
-            let mut git = Command::new("git");
-            // In a hook, these variables are relative to another directory.
-            git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
-            // The checkout of a job often belongs to another user. Its settings must not run a monitor or a fetch.
-            git.env("GIT_ALLOW_PROTOCOL", "");
-            git.args(["-c", "safe.directory=*", "-c", "core.fsmonitor="]);
-            git.args(["ls-files", "-z", "--recurse-submodules"]);
-            let names =
-                git.current_dir(&self.root).output().map(|it| it.stdout).unwrap_or_default();
-            String::from_utf8_lossy(&names).split('\0').map(str::to_owned).collect()
-        };
-        self.tracked.get_or_init(list).contains(name)
+    pub(super) fn tracks(&self, name: &str) -> Result<bool, &str> {
+        match self.tracked.get_or_init(|| tracked_files(&self.root)) {
+            Ok(names) => Ok(names.contains(name)),
+            Err(why) => Err(why),
+        }
     }
 
     pub(super) fn is_submodule(&self, folder: &Path) -> bool {
         self.submodules.contains(folder)
     }
+}
+
+fn tracked_files(root: &Path) -> Result<BTreeSet<String>, String> {
+    let mut git = Command::new("git");
+    // In a hook, these variables are relative to another directory.
+    git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
+    // The checkout of a job often belongs to another user. Its settings must not run a monitor or a fetch. Hooks, filters
+    // and pagers do not run, because this command writes no index, reads no content and prints into a pipe.
+    git.env("GIT_ALLOW_PROTOCOL", "");
+    git.args(["-c", "safe.directory=*", "-c", "core.fsmonitor="]);
+    git.args(["ls-files", "-z", "--recurse-submodules"]);
+    let output = git.current_dir(root).output().map_err(|it| format!("git cannot be run: {it}"))?;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("`git ls-files` fails with {:?}", message.trim()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).split('\0').map(str::to_owned).collect())
 }

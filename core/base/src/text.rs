@@ -124,7 +124,8 @@ fn each_marked_encoding_gives_the_same_text() {
 
 #[test]
 fn no_encoding_is_guessed_and_an_error_names_the_line() {
-    let cases: [(&[u8], _); 8] = [
+    let cases: [(&[u8], _); 9] = [
+        (b"caf\xc3\xa9\nb\0", NotText::ZeroByte(2)),
         (b"a\nb\xe9", NotText::OtherEncoding(2)),
         (b"\xef\xbf\xbd\n\n\xd6\xf7\xbf\xe2", NotText::OtherEncoding(3)),
         (b"a\0=\0b\0", NotText::ZeroByte(1)),

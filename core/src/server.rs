@@ -26,6 +26,7 @@ mod leadership;
 mod lock;
 mod members;
 mod moves;
+mod old_voters;
 mod operator;
 mod own_moves;
 mod planted;
@@ -55,6 +56,7 @@ use tribune_state::acl::Revision;
 use tribune_state::receipt::Mark;
 
 use self::client_problems::ClientProblems;
+use self::old_voters::OldVoters;
 use self::own_moves::ServerMoves;
 use self::recovery_check::RecoveryCheck;
 use crate::common::files::Files;
@@ -113,6 +115,7 @@ pub(crate) struct Server {
     greatest_last: LogId,
     recovery: RecoveryCheck,
     pub(crate) strangers: Strangers,
+    old_voters: OldVoters,
     client_problems: ClientProblems,
     halt: Halt,
     generations: Generations,
@@ -149,6 +152,7 @@ impl Server {
             greatest_last: consensus.raft().last(),
             recovery: RecoveryCheck::default(),
             strangers: Strangers::default(),
+            old_voters: OldVoters::default(),
             client_problems: ClientProblems::default(),
             halt: Halt::new(cx, files, &mut consensus, local),
             generations: Generations::new(cx, files),

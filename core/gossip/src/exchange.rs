@@ -143,6 +143,12 @@ impl Pool {
             Refusal::Pool { .. } => {
                 Refusal::Pool { name: self.name.clone(), pool: self.config.pool.clone() }
             }
+            // An old release cannot read this refusal, but shows the name of a pool.
+            Refusal::Release { .. } => {
+                let pool =
+                    format!("{} for releases from 0.4.0 on: upgrade {name}", self.config.pool);
+                Refusal::Pool { name: self.name.clone(), pool: pool.into() }
+            }
             Refusal::Version { .. }
             | Refusal::Datacenter { .. }
             | Refusal::NodeId { .. }

@@ -19,12 +19,12 @@
 //! # Clusters
 //!
 //! Two clusters may share the name and the key of a pool, and take over each other's addresses. Members whose
-//! [`ORIGIN_TAG`] differs accept nothing from each other. One without that tag is new or of an earlier release, and
+//! [`ORIGIN_TAG`] differs accept nothing from each other. One without that tag is new, and
 //! fits any cluster. `newcomer.rs` says which one may take it in.
 //!
 //! # Limits
 //!
-//! A copy whose original cannot be reached counts as a move. Members of earlier releases grant each move at once.
+//! A copy whose original cannot be reached counts as a move.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -45,13 +45,15 @@ use crate::stream::StreamMessage;
 /// The member tag with the first id of the member's cluster. A recovery does not change it.
 pub const ORIGIN_TAG: &str = "origin";
 
-/// A member that the rule of identity keeps out of the pool.
+/// A member that is kept out of the pool.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Sighting {
     /// A member of another cluster has spoken for itself, at this address.
     Foreign(SocketAddr, Identity),
     /// The id of this running member, which may be the local one, is claimed at another address.
     Copy(Identity, SocketAddr),
+    /// A member with a release before 0.4.0 has spoken for itself.
+    TooOld(Identity),
 }
 
 /// What a member needs for the rule.
@@ -179,6 +181,9 @@ impl Pool {
         source: Source<'_>,
     ) -> Verdict {
         if let Some(reason) = self.refuse_misplaced(claimant) {
+            if matches!((&reason, source), (Refusal::Release { .. }, Source::Claimant(_))) {
+                self.on_too_old(claimant);
+            }
             return Verdict::Refused(reason);
         }
         if self.is_foreign(claimant.tags.origin()) {
@@ -284,8 +289,6 @@ impl Pool {
             return;
         };
         match answer {
-            // An earlier release confirms only its name.
-            Some(StreamMessage::Ack { me: None, .. }) if holder.addr != claim.addr => {}
             // The former address of a claimant may still lead to it.
             Some(StreamMessage::Ack { me: Some(it), .. })
                 if it.id == holder.id && (&it.name, it.addr) != (&claim.name, claim.addr) =>

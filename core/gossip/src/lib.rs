@@ -78,6 +78,7 @@ mod probe;
 mod push_pull;
 mod query;
 mod reap;
+mod release;
 mod state;
 mod stream;
 mod suspicion;

@@ -207,6 +207,18 @@ pub enum Refusal {
         #[cbor(n(1), with = "codec::addr")]
         addr: SocketAddr,
     },
+    /// The release of the member is before 0.4.0.
+    #[error(
+        "Member '{name}' has release {release}, which is too old for this agent. First upgrade all agents to \
+         0.4.0, or stop them all"
+    )]
+    #[n(7)]
+    Release {
+        #[cbor(n(0), with = "cbor::shared")]
+        name: Arc<str>,
+        #[cbor(n(1), with = "cbor::shared")]
+        release: Arc<str>,
+    },
 }
 
 /// Why an event, a query or an answer was not sent. The state is unchanged.

@@ -111,6 +111,11 @@ impl Pool {
         if let Some(other) = me.alive.identity().filter(|it| it.name != self.name) {
             match self.judge(&me.alive, &other, Source::Claimant(&|_| false)) {
                 Verdict::Granted | Verdict::Waits(None) => {}
+                // The other side does not know the rule, so it reports nothing.
+                Verdict::Refused(it @ Refusal::Release { .. }) => {
+                    self.report_conflict(other.name, other.addr, it.clone());
+                    return Err(JoinError::Refused(it));
+                }
                 Verdict::Waits(Some(it)) | Verdict::Refused(it) => {
                     return Err(JoinError::Refused(it));
                 }

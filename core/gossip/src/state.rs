@@ -18,6 +18,7 @@ use crate::member_table::Slot;
 use crate::message::{Alive, Message, SuspectMessage, Text};
 use crate::output::{Change, Refusal};
 use crate::pool::Pool;
+use crate::release::refuse_too_old;
 use crate::suspicion::Suspicion;
 
 /// The newest messages about a member from before its first `Alive` message. They are kept for a while,
@@ -90,8 +91,11 @@ impl Pool {
         known.is_none()
     }
 
-    /// Refuses members of another datacenter, and in the WAN pool all members that are not servers.
+    /// Refuses members that are too old or of another datacenter, and in the WAN pool all members that are not servers.
     pub(crate) fn refuse_misplaced(&self, identity: &Identity) -> Option<Refusal> {
+        if let Some(reason) = refuse_too_old(identity) {
+            return Some(reason);
+        }
         if self.config.servers_only && !is_server(identity) && !bug!(G12) {
             return Some(Refusal::NotServer { name: identity.name.clone() });
         }

@@ -33,7 +33,6 @@
 //!
 //! * An answer proves that gossip works. The client's calls or its services may still fail.
 //! * A client that only a few other clients reach counts as unreachable, unless a round picks one of them.
-//! * Servers of earlier releases verify nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

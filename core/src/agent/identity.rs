@@ -209,6 +209,12 @@ impl Agent {
                 (Sighting::Foreign(address, it), Role::Client(client)) => {
                     client.home.on_stranger(cx, membership, address, it);
                 }
+                (Sighting::TooOld(it), Role::Server(server)) => {
+                    if let Some(reason) = server.on_too_old(membership, &it) {
+                        copies.stop(cx, &reason);
+                    }
+                }
+                (Sighting::TooOld(_), Role::Client(_)) => {}
             }
         }
         self.is_acting()

@@ -251,7 +251,7 @@ impl Copies {
         self.stop(cx, &reason);
     }
 
-    fn stop(&mut self, cx: &mut Cx, reason: &str) {
+    pub(crate) fn stop(&mut self, cx: &mut Cx, reason: &str) {
         self.standing = Standing::Refused(format!("this agent stops, because {reason}"));
         self.predecessor = None;
         cx.push(Output::Stop { refusal: self.refusal().map(str::to_owned), cache: None });

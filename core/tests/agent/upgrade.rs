@@ -11,7 +11,7 @@ use tribune_gossip::message::{Alive, Message};
 use tribune_raft::Message::RequestVote;
 use tribune_state::{Format, restore};
 
-use crate::world::{Sent, World, secs};
+use crate::world::{ALIVE, Sent, World, secs};
 
 #[test]
 fn no_write_at_another_agent_fails_while_each_server_restarts() {
@@ -99,5 +99,42 @@ fn the_leader_adds_only_servers_that_support_the_format_of_the_state() {
         );
         world.run(Duration::from_millis(100));
         assert_eq!(world.configuration("n1").is_member(id.into()), is_added, "format {format}");
+    }
+}
+
+/// Restarts an agent with another release, and lets it join the other servers.
+fn restart_as(world: &mut World, name: &str, release: &'static str) {
+    world.stop(name);
+    world.releases.insert(name.to_owned(), release);
+    world.start(name);
+    for other in world.names().iter().filter(|it| *it != name) {
+        world.join(name, other);
+    }
+    world.run(secs(1));
+}
+
+#[test]
+fn a_server_stops_if_its_majority_needs_servers_before_0_4_0() {
+    let mut world = World::of(3);
+    world.run(secs(4));
+    world.stop("n1");
+    restart_as(&mut world, "n2", "0.3.0");
+    restart_as(&mut world, "n3", "0.3.0");
+    restart_as(&mut world, "n1", "0.5.0");
+    assert!(world.has_stopped("n1"));
+}
+
+#[test]
+fn a_minority_of_servers_before_0_4_0_is_refused_and_stops_no_other_server() {
+    let mut world = World::of(3);
+    world.run(secs(4));
+    for name in ["n3", "n2"] {
+        let alive = (name.to_owned(), ALIVE);
+        restart_as(&mut world, name, "0.3.0");
+        assert!(!world.members("n1").contains(&alive));
+        assert!(world.names().iter().all(|it| !world.has_stopped(it)));
+        restart_as(&mut world, name, "0.4.0");
+        world.run(secs(5));
+        assert!(world.members("n1").contains(&alive));
     }
 }

@@ -17,6 +17,9 @@ impl World {
         if let Some(change) = self.changes.get(name) {
             change(std::sync::Arc::make_mut(&mut config.context));
         }
+        if let Some(release) = self.releases.get(name) {
+            config.version = (*release).into();
+        }
         let host = self.hosts.get_mut(name).unwrap();
         host.incarnation += 1;
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);

@@ -36,6 +36,8 @@ pub use request::Ticket;
 pub struct World {
     /// By agent, what its next start changes in the usual settings.
     pub changes: BTreeMap<String, fn(&mut tribune_api::plan::Context)>,
+    /// By agent, the release that it announces from its next start on.
+    pub releases: BTreeMap<String, &'static str>,
     hosts: BTreeMap<String, Host>,
     pub now: Instant,
     /// Messages in flight: arrival time, destination address, sender.
@@ -149,6 +151,7 @@ impl World {
             needs_rejoin: false,
             replication: BTreeMap::new(),
             changes: BTreeMap::new(),
+            releases: BTreeMap::new(),
         };
         for name in world.names() {
             world.start(&name);

@@ -16,7 +16,6 @@ mod track;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::bug;
@@ -472,7 +471,7 @@ impl Agent {
 
             Call::Confirm(token) => return self.confirm(id, token, wait_max),
             Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
-            Call::Agent(AgentCall::Leave, caller) => return self.leave(id, &caller),
+            Call::Agent(AgentCall::Leave, _) => return self.leave(id),
             Call::Agent(call, caller) => {
                 let server = role.server();
                 return local.call(cx, id, call, &caller, order, |cx, it| {
@@ -617,10 +616,10 @@ impl Agent {
     }
 
     /// Leaves the datacenter, and then stops.
-    fn leave(&mut self, id: RequestId, caller: &Caller) {
+    fn leave(&mut self, id: RequestId) {
         let now = self.cx.now();
         let leave = self.leave.get_or_insert_with(|| Leave::new(now));
-        leave.leave_permanently(&mut self.cx, id, caller.secret.as_deref().cloned());
+        leave.leave_permanently(&mut self.cx, id);
         self.advance_leave();
     }
 

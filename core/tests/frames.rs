@@ -48,7 +48,7 @@ fn frames_keep_their_bytes() {
     tribune_golden::check("tests/frames.txt", &text);
 }
 
-/// The file is `frames.txt` of the oldest supported build. `UPDATE_GOLDEN` does not change it.
+/// The file is `frames.txt` of release 0.4.0, with the lease that its heartbeats have. `UPDATE_GOLDEN` does not change it.
 #[test]
 fn frames_of_the_oldest_supported_build_are_read_and_written() {
     for line in include_str!("frames-oldest.txt").lines() {
@@ -333,7 +333,7 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
                 commit: index,
                 horizon: Index(301),
                 abandoned: 1,
-                lease_ms: None,
+                lease_ms: 100,
             },
         ),
         (

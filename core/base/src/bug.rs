@@ -203,7 +203,6 @@ catalogue! {
     R47 "a follower votes during the lease of a leader that it cannot reach" Planted;
     R48 "a follower starts an election during the lease of a leader that it cannot reach" Planted;
     R49 "a follower assumes that the leader's lease is as long as its own" Planted;
-    R50 "a follower assumes a short lease if the leader announces none" Planted;
     R51 "a restart ends the promise to the leader" Planted;
     R52 "a leader does not send entries again that a follower has acknowledged and lost" Planted;
     R53 "a server that has lost the end of its log votes by the rest" Planted;
@@ -226,7 +225,7 @@ catalogue! {
     M13 "a leader that stops does not hand its leadership over" Planted;
     M14 "a server that leaves does not wait for its removal from the group" Planted;
     M15 "a recovery counts as complete before the log has the new group" Planted;
-    M16 "a server that leaves asks for its removal without a token, and ignores the refusal" Planted;
+    M16 "a server that leaves does not ask for its removal, and reports success" Planted;
     M17 "autopilot gives no server a vote" Planted;
     M18 "a recovery keeps only the server that has read peers.json" Planted;
     M19 "a server that stops waits twelve seconds for its last requests, even if there are none" Planted;

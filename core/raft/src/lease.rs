@@ -5,7 +5,6 @@ use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 use crate::node::{Node, RoleState};
-use crate::planted;
 
 impl Node {
     /// The end of this leader's lease. Until then no other server can lead, so the replicated state answers
@@ -39,11 +38,9 @@ impl Node {
     }
 
     /// Promises not to elect another leader during the lease that a heartbeat has announced.
-    pub(crate) fn promise(&mut self, lease_ms: Option<u32>) {
-        let lease =
-            planted::announced_lease(self, lease_ms).map(|it| Duration::from_millis(it.into()));
-        let unannounced = UNANNOUNCED_PROMISE_MIN.max(self.config.election_timeout);
-        self.promised_until = self.now + lease.map_or(unannounced, |it| it * CLOCK_RATIO_MAX);
+    pub(crate) fn promise(&mut self, lease_ms: u32) {
+        let lease_ms = if bug!(R49) { self.config.lease_ms() } else { lease_ms };
+        self.promised_until = self.now + Duration::from_millis(lease_ms.into()) * CLOCK_RATIO_MAX;
     }
 
     /// Replaces the promise that a restart has lost.
@@ -61,6 +58,3 @@ impl Node {
 
 /// How many times as fast as the leader's clock a follower's may run.
 const CLOCK_RATIO_MAX: u32 = 2;
-
-/// The promise to a leader of a release that does not announce its lease, which is at most five seconds.
-const UNANNOUNCED_PROMISE_MIN: Duration = Duration::from_millis(5_500);

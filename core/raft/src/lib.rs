@@ -58,11 +58,6 @@
 //! timeout *after* its promise. A wrong result, such as a reset from a firewall, costs at most an election.
 //! Commits and [`Node::read_index`] do not depend on clocks at all.
 //!
-//! Earlier releases announce no lease. As followers, they promise an election timeout, which is enough by 5.
-//! As leaders, they have a lease of half their election timeout, at most 5 seconds, and get a promise of an
-//! election timeout, at least 5.5 seconds. If the follower has the lower multiplier, this leaves less margin
-//! for clocks, and 5 does not hold. So multipliers may be lowered only after all servers are upgraded.
-//!
 //! # Where to start reading
 //!
 //! [`Node::step`] processes all messages. `election` has the votes, `replication` the leader's side of the

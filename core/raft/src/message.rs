@@ -91,9 +91,9 @@ pub enum Message {
         /// How many leadership transfers this leader has abandoned. See [`Message::TimeoutNow`].
         #[n(4)]
         abandoned: u64,
-        /// The length of the lease that the leader derives from the responses. `None` in earlier releases.
+        /// The length of the lease that the leader derives from the responses.
         #[n(5)]
-        lease_ms: Option<u32>,
+        lease_ms: u32,
     },
     #[n(8)]
     HeartbeatResponse {

@@ -112,13 +112,6 @@ pub(crate) fn rejection(response: Message, rejected: &Message) -> Message {
     }
 }
 
-/// R49: a follower assumes that the leader's lease is as long as its own. R50: it does so if the leader
-/// announces none.
-pub(crate) fn announced_lease(node: &Node, lease_ms: Option<u32>) -> Option<u32> {
-    let uses_own = if lease_ms.is_some() { bug!(R49) } else { bug!(R50) };
-    if uses_own { Some(node.config.lease_ms()) } else { lease_ms }
-}
-
 /// R13: the entries after a conflict stay in the log.
 pub(crate) fn entries_after_conflict(node: &Node, index: Index) -> Vec<Entry> {
     let last = node.log.last().index;

@@ -136,7 +136,7 @@ impl Node {
         let (term, round, abandoned) = (self.hard_state.term, leader.round, leader.abandoned);
         // Until its first entry is committed, a leader does not know how much of its log is.
         let horizon = if may_be_replaced { INDEX_MAX } else { self.commit.max(leader.term_start) };
-        let lease_ms = Some(self.config.lease_ms());
+        let lease_ms = self.config.lease_ms();
         for (&to, progress) in &mut leader.progress {
             progress.on_round_sent(round.serial);
             let commit = self.commit.min(progress.matched);

@@ -11,12 +11,10 @@ mod removal;
 
 use std::collections::BTreeSet;
 
-use tribune_api::acl::AgentToken;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::bug;
 use tribune_base::id::ServerId;
-use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 
 use self::removal::Removal;
@@ -73,18 +71,11 @@ impl Leave {
         self.must_stop = true;
     }
 
-    /// Leaves permanently. The client gets a response when that is done or has failed. `token` is the client's.
-    pub(crate) fn leave_permanently(
-        &mut self,
-        cx: &mut Cx,
-        client: RequestId,
-        token: Option<Secret>,
-    ) {
+    /// Leaves permanently. The client gets a response when that is done or has failed.
+    pub(crate) fn leave_permanently(&mut self, cx: &mut Cx, client: RequestId) {
         match self.step {
             Step::Consensus { .. } => {
-                let own = cx.acl().token(&[AgentToken::Agent, AgentToken::Default]);
-                let token = token.or_else(|| own.map(|it| it.secret.clone()));
-                self.removal.get_or_insert_with(|| Removal::new(cx.now(), token));
+                self.removal.get_or_insert_with(|| Removal::new(cx.now()));
             }
             Step::Pools(_) if self.is_permanent() => {}
             Step::Drain { .. } | Step::Pools(_) | Step::Done | Step::Failed => {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use tribune_base::id::{ClusterId, Index, ServerId};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::catalog::Name;
-use tribune_state::format::Format;
 
 use super::table::Table;
 use crate::contract::saved_cache::{self, Confirmation};
@@ -23,8 +22,6 @@ pub(super) struct Link {
     /// The number of members in the pool. The more there are, the longer they take to return.
     pub(super) members: usize,
     pub(super) renewal: Renewal,
-    /// Whether the server has an earlier release, without views of folders.
-    pub(super) lacks_folders: bool,
     /// The services without instances that the next poll reports.
     pub(super) missed: BTreeSet<Name>,
     /// After a start with a saved cache: until then, an agent that knows no server is still joining, and is not cut off.
@@ -97,11 +94,6 @@ impl Link {
             Some(hold) => hold,
             None => longest - cx.rng.up_to(longest / 4),
         };
-        self.lacks_folders =
-            cx.directory.own_server(server).is_none_or(|it| it.tags().format < Format::THIRD);
-        if self.lacks_folders {
-            table.drop_folders();
-        }
         if is_first {
             table.find_secrets(cx.acl());
         }
@@ -206,16 +198,8 @@ impl Link {
 
     /// Stops polling, because there are no views. The server forgets this agent by itself.
     pub(super) fn rest(&mut self) {
-        let &mut Self { members, lacks_folders, joins_until, sequence, cluster, floor, .. } = self;
-        *self = Self {
-            members,
-            lacks_folders,
-            joins_until,
-            sequence,
-            cluster,
-            floor,
-            ..Self::default()
-        };
+        let &mut Self { members, joins_until, sequence, cluster, floor, .. } = self;
+        *self = Self { members, joins_until, sequence, cluster, floor, ..Self::default() };
     }
 
     pub(super) const fn cut_off(&mut self) {

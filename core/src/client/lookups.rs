@@ -190,7 +190,7 @@ impl Lookups {
                 self.link.forget_history();
                 self.table.forget_history();
             }
-            // The server has an earlier release, or refuses this agent.
+            // The server refuses this agent, or cannot read its poll.
             Err(error) if error.is_final() => {
                 self.off_until = Some(cx.now() + OFF);
                 self.table.clear();
@@ -426,11 +426,7 @@ impl Lookups {
     /// The views for other threads. `None`: the agent has none, and gets none.
     pub(crate) fn shown(&self, cx: &Cx) -> Option<Arc<LocalViews>> {
         let is_on = self.off_until.is_none() && cx.config().context.views_max != 0;
-        let views = || LocalViews {
-            views: self.table.shown().clone(),
-            contact: self.published.0,
-            lacks_folders: self.link.lacks_folders,
-        };
+        let views = || LocalViews { views: self.table.shown().clone(), contact: self.published.0 };
         is_on.then(|| Arc::new(views()))
     }
 

@@ -344,12 +344,6 @@ impl Table {
         }
     }
 
-    /// Drops the views of folders, for a server that does not know them.
-    pub(super) fn drop_folders(&mut self) {
-        let folders = self.ids.iter().filter(|it| matches!(it.0.1, Subject::Folder(_)));
-        Vec::from_iter(folders.map(|it| *it.1)).into_iter().for_each(|it| _ = self.remove(it));
-    }
-
     /// Whether a view was lately refused for lack of room.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         self.full_at.is_some_and(|it| now < it + TOO_LARGE * 5)

@@ -251,6 +251,7 @@ impl Copies {
         self.stop(cx, &reason);
     }
 
+    /// Stops this agent at once, without a word to the others.
     pub(crate) fn stop(&mut self, cx: &mut Cx, reason: &str) {
         self.standing = Standing::Refused(format!("this agent stops, because {reason}"));
         self.predecessor = None;
@@ -304,7 +305,7 @@ impl Copies {
             nonce: self.nonce,
             age,
             seen: None,
-            incarnation: Some(own.incarnation),
+            incarnation: own.incarnation,
             lineage: own.lineage.clone(),
             is_stopping: own.is_stopping,
             view: own.view.clone(),
@@ -313,22 +314,20 @@ impl Copies {
 }
 
 impl Run {
-    /// A process of release 0.2.0 compares only the ages, so both have to.
     fn yields_to(&self, other: &Self) -> bool {
-        let both = self.incarnation_against(other).zip(other.incarnation_against(self));
-        match both.filter(|_| !bug!(I09)) {
-            Some((own, theirs)) => (own, self.age) < (theirs, other.age),
-            None => self.age < other.age,
+        if bug!(I09) {
+            return self.age < other.age;
         }
+        (self.incarnation_against(other), self.age) < (other.incarnation_against(self), other.age)
     }
 
     /// After a move, a lone voter leaves its newest entries out of its incarnation. A copy of its disk has those too.
-    fn incarnation_against(&self, other: &Self) -> Option<Incarnation> {
-        if let Some(Incarnation::Server { is_configured, .. }) = self.incarnation
+    fn incarnation_against(&self, other: &Self) -> Incarnation {
+        if let Incarnation::Server { is_configured, .. } = self.incarnation
             && let (Some(own), Some(theirs)) = (&self.lineage, &other.lineage)
             && theirs.descends_from(own)
         {
-            return Some(Incarnation::Server { last: own.last, is_configured });
+            return Incarnation::Server { last: own.last, is_configured };
         }
         self.incarnation
     }
@@ -389,7 +388,7 @@ fn a_lone_voter_that_has_just_moved_yields_to_its_original_and_not_to_its_copy()
             nonce: 0,
             age: age_ms.map(Duration::from_millis),
             seen: None,
-            incarnation: Some(Incarnation::Server { last: at_start, is_configured: false }),
+            incarnation: Incarnation::Server { last: at_start, is_configured: false },
             lineage: Some(Lineage { last, addresses, is_durable: true }),
             is_stopping: false,
             view: None,

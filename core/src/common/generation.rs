@@ -28,7 +28,7 @@ impl Generation {
         Self { origin, cluster: origin, recoveries: 0, restored_at: Index(0) }
     }
 
-    /// That of a server with these tags. `None`: its log does not have one yet, or it runs release 0.2.0.
+    /// That of a server with these tags. `None`: its log does not have one yet.
     pub(crate) fn of(tags: &Tags) -> Option<Self> {
         Some(Self {
             origin: tags.origin()?,

@@ -166,7 +166,7 @@ pub enum Output {
     Event(Event),
     /// Stop. The agent has left its datacenter or has prepared the other agents for its stop.
     Stop {
-        /// Why it stops, if another agent has its id or its name. The text has the remedy.
+        /// Why it stops, if another agent has its id or its name, or if its cluster is too old. The text has the remedy.
         refusal: Option<String>,
         /// The last cache to save, after a save that is in progress. Without one, an [`Output::SaveCache`] can still
         /// follow in this step, and the shell waits for that too.

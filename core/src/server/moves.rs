@@ -62,13 +62,9 @@ impl Moves {
     ) -> bool {
         let process = (id, Arc::clone(&address));
         self.asking.remove(&process);
-        // Earlier releases have no lineage, and the first ones do not know the call.
-        let lineage = match result {
-            Ok(Reply::Run(run)) if id == run.id.into() => run.lineage,
-            Err(RpcError::Unsupported) => None,
-            Ok(_) | Err(_) => return false,
-        };
-        if lineage.as_ref().is_some_and(|it| is_outdated(raft, id, it)) {
+        let Ok(Reply::Run(run)) = result else { return false };
+        let Some(lineage) = run.lineage.filter(|_| id == run.id.into()) else { return false };
+        if is_outdated(raft, id, &lineage) {
             self.outdated.entry(process).or_insert_with(|| cx.now());
             // The current process may run too, and get no gossip since the pool has given its id away.
             if let Some(Ok(current)) = raft.configuration().address(id).map(str::parse)
@@ -80,7 +76,7 @@ impl Moves {
             return false;
         }
         let is_open = cx.directory.open_moves().any(|it| (it.0, it.1.address()) == (id, &address));
-        let is_accepted = is_open && lineage.is_none_or(|it| it.is_durable);
+        let is_accepted = is_open && lineage.is_durable;
         if is_accepted {
             self.outdated.remove(&process);
             cx.directory.accept_move(id, address);

@@ -103,7 +103,7 @@ fn objection(raft: &raft::Node, server: &Run, all: &[Run]) -> Option<String> {
         return Some(format!("{name} has a leader"));
     }
     let last = |run: &Run| run.lineage.as_ref().map(|it| it.last).unwrap_or_default();
-    // A server of an earlier release shows only its log.
+    // A server that knows no cluster shows only its log.
     let is_left_out = |run: &Run| {
         !forced.is_member(run.id.into())
             && last(run) != LogId::default()

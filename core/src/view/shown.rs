@@ -24,8 +24,6 @@ use crate::wire::subscription::{Grant, NAME_LEN_MAX, ViewKey};
 pub struct LocalViews {
     pub(crate) views: Tree<ViewKey, Shown>,
     pub(crate) contact: Contact,
-    /// Whether the server does not know [`Subject::Folder`].
-    pub(crate) lacks_folders: bool,
 }
 
 /// What an agent knows from its last contact with a server.
@@ -111,7 +109,6 @@ impl LocalViews {
         let key = (token, query.subject()?);
         if let Query::Kv(kv::Query::Names { prefix, separator }) = query
             && separator == "/"
-            && !self.lacks_folders
             && !self.views.get(&key).is_some_and(Shown::is_loaded)
         {
             return Some((token, Subject::Folder(prefix.clone())));

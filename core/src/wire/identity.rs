@@ -59,7 +59,7 @@ pub const DIRECTORY: &str = "identity";
 /// The folder in the data directory of a server. Its files hold only for the log beside it.
 pub const SERVER_DIRECTORY: &str = "raft/status";
 
-/// One process of an agent, from its start to its end. Release 0.2.0 sends only the fields up to `seen`.
+/// One process of an agent, from its start to its end.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Run {
     #[n(0)]
@@ -80,15 +80,14 @@ pub struct Run {
     #[n(6)]
     pub(crate) seen: Option<u64>,
     #[n(7)]
-    pub(crate) incarnation: Option<Incarnation>,
+    pub(crate) incarnation: Incarnation,
     /// `None` for a client agent.
     #[n(8)]
     pub(crate) lineage: Option<Lineage>,
     /// Whether the process leaves or stops.
     #[n(9)]
-    #[cbor(default)]
     pub(crate) is_stopping: bool,
-    /// `None` for a client agent, for a server without a cluster, and up to release 0.3.0.
+    /// `None` for a client agent, and for a server without a cluster.
     #[n(10)]
     pub(crate) view: Option<RaftStatus>,
 }

@@ -12,7 +12,7 @@ pub enum ServerMessage {
     /// A Raft message. The sender belongs to this cluster.
     Raft(ClusterId, raft::Message),
     /// A Raft message that holds only for this server: a granted vote, or a heartbeat. Another server may have got
-    /// its address. Earlier releases read it as [`Raft`](Self::Raft).
+    /// its address.
     Vote(ClusterId, raft::Message, ServerId),
     /// A message of servers that bootstrap or join a cluster.
     Bootstrap(BootstrapMessage),
@@ -176,19 +176,12 @@ pub struct ServerAddress {
 }
 
 #[test]
-fn a_vote_names_its_candidate_and_earlier_releases_can_read_it() {
+fn a_vote_names_its_candidate() {
     use tribune_base::{cbor, id::Term};
-
-    #[derive(Debug, Decode, PartialEq)]
-    enum Earlier {
-        #[n(1)]
-        Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
-    }
 
     let granted = raft::Message::RequestVoteResponse { term: Term(3), granted: true };
     let vote = ServerMessage::for_server(ServerId(2), ClusterId(8), granted.clone());
-    assert_eq!(vote, ServerMessage::Vote(ClusterId(8), granted.clone(), ServerId(2)));
+    assert_eq!(vote, ServerMessage::Vote(ClusterId(8), granted, ServerId(2)));
     let bytes = cbor::encode(&vote);
     assert_eq!(cbor::decode(&bytes), Ok(vote));
-    assert_eq!(cbor::decode(&bytes), Ok(Earlier::Raft(ClusterId(8), granted)));
 }

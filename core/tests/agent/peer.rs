@@ -24,7 +24,7 @@ fn receive(input: impl FnOnce(&Agent) -> Input) -> (Agent, Vec<Output>) {
 
 fn heartbeat(commit: Index) -> Message {
     let (term, round) = (Term(9), Round { serial: 1, sent: Instant::START });
-    Message::Heartbeat { term, round, commit, horizon: commit, abandoned: 0, lease_ms: None }
+    Message::Heartbeat { term, round, commit, horizon: commit, abandoned: 0, lease_ms: 2_750 }
 }
 
 fn follows_heartbeat_of(role: Role) -> bool {

@@ -192,13 +192,9 @@ async fn contact(agent: AgentHandle, server: ServerMember, token: Option<Digest>
     let (agent, start) = (&agent, wall(&agent));
     let ask = |address: Option<SocketAddr>| async move {
         let address = address?;
-        let mut reply = agent
+        let reply = agent
             .submit(token.map_or(Call::Report(address), |it| Call::ReportFor(address, it)))
             .await;
-        // A server of an earlier release takes no token.
-        if token.is_some() && matches!(reply, Err(Error::BadRequest(_))) {
-            reply = agent.submit(Call::Report(address)).await;
-        }
         let response = Answer::from(reply.ok()?).response;
         Some((cbor::decode::<Report>(&response.body).ok()?, wall(agent)))
     };

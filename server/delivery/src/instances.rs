@@ -241,7 +241,7 @@ impl Reports {
                 since,
                 registered_at: created_at,
                 reads_keys: instance.reads_any(keys),
-                has_started: report.has_started.map(|it| it && is_current),
+                has_started: Some(report.has_started && is_current),
                 crashes,
             });
         }

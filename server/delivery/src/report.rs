@@ -30,9 +30,9 @@ pub struct Report {
     pub state: State,
     /// The digest of those.
     pub(crate) seen: String,
-    /// Whether it has begun to use those. `None`: it is of release 0.2.0 or earlier.
+    /// Whether it has begun to use those.
     #[serde(default)]
-    pub(crate) has_started: Option<bool>,
+    pub(crate) has_started: bool,
     /// How many processes with its id have failed or were killed with those keys, one after the other. The [`Reporter`]
     /// fills this in.
     #[serde(default)]

@@ -404,8 +404,5 @@ fn assignment(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Why an endpoint is not found.
-const TOO_OLD: &str = "this agent or the server that it asks runs a release up to 0.3.0";
-
 #[cfg(test)]
 mod tests;

@@ -58,9 +58,6 @@ impl Locks {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let query = [("prefix", self.prefix.strip_prefix('/').unwrap_or(&self.prefix))];
         let reply = open(&self.target, terminal)?.get("/v1/session/locks", &query);
-        if reply.as_ref().is_ok_and(|it| it.status == 404) {
-            return Err(format!("Error listing the locks: {}", super::TOO_OLD).into());
-        }
         let locks = reply.and_then(Reply::json::<Value>);
         let locks = locks.map_err(|error| format!("Error listing the locks: {error}"))?;
         let row = |it: &Value| {

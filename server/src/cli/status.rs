@@ -17,7 +17,7 @@ use super::config::open;
 use super::format::{Format, print_json};
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
-use super::{TOO_OLD, age, counted, table};
+use super::{age, counted, table};
 
 /// Say whether all is well. Exits with 0 if it is, 1 for a warning, 2 if it is critical, and 3 if that is unknown
 #[derive(Args, Debug)]
@@ -74,11 +74,9 @@ impl Status {
             )));
         }
         let client = open(&self.target, terminal).map_err(unknown)?;
-        let answer = self.fetch(&client).map_err(|error| {
-            let is_too_old = matches!(error, RequestError::Status { status: 404, .. });
-            let cause = if is_too_old { TOO_OLD.to_owned() } else { error.to_string() };
-            unknown(format!("Error requesting the status: {cause}"))
-        })?;
+        let answer = self
+            .fetch(&client)
+            .map_err(|error| unknown(format!("Error requesting the status: {error}")))?;
         let summary = Summary::deserialize(&answer)
             .map_err(|it| unknown(format!("Unexpected response: {it}")))?;
         if self.format.is_json() {

@@ -76,7 +76,7 @@ pub struct Coverage {
 pub struct MissingAgent {
     /// Its name. Here and in all other rows, it is empty if the caller may not read the node.
     pub node: String,
-    /// `failed`, `left`, `no answer` or `older release`.
+    /// `failed`, `left` or `no answer`.
     pub reason: String,
 }
 
@@ -223,7 +223,6 @@ impl Survey {
                 MissingReason::Failed => "failed",
                 MissingReason::Left => "left",
                 MissingReason::Silent => "no answer",
-                MissingReason::Outdated => "older release",
             };
             missing.push(MissingAgent { node: viewer.node(node), reason: reason.to_owned() });
         }

@@ -47,8 +47,6 @@ pub(super) enum MissingReason {
     Left,
     /// It is alive, and has not answered.
     Silent,
-    /// Its release does not count requests.
-    Outdated,
 }
 
 /// What the consumers in one row of an answer have in common.
@@ -145,13 +143,10 @@ impl Survey {
 
     /// The agent of `node` has answered, or the call has failed.
     pub fn on_reply(&mut self, node: &str, result: Result<Report, Error>, state: &Snapshot) {
-        let Some(absence) = self.missing.get_mut(node) else { return };
-        let report = match result {
-            Ok(report) => report,
-            Err(Error::NeedsUpgrade) => return *absence = MissingReason::Outdated,
-            Err(_) => return,
-        };
-        self.missing.remove(node);
+        let Ok(report) = result else { return };
+        if self.missing.remove(node).is_none() {
+            return;
+        }
         if self.shortest.as_ref().is_none_or(|it| report.complete_for < it.0) {
             self.shortest = Some((report.complete_for, node.to_owned()));
         }

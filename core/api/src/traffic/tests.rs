@@ -202,7 +202,6 @@ enum Fate {
     Answers,
     AnswersTwice,
     Lost,
-    Old,
     Failed,
     Left,
 }
@@ -271,7 +270,7 @@ proptest! {
     fn an_answer_lists_each_consumer_or_says_why_it_may_not(
         events in prop::collection::vec((0..3_usize, event()), 0..30),
         fates in prop::array::uniform3(prop::sample::select(
-            &[Fate::Answers, Fate::Answers, Fate::AnswersTwice, Fate::Lost, Fate::Old, Fate::Failed, Fate::Left],
+            &[Fate::Answers, Fate::Answers, Fate::AnswersTwice, Fate::Lost, Fate::Failed, Fate::Left],
         )),
         prefix in "[ab][ab/]{0,2}",
     ) {
@@ -283,7 +282,7 @@ proptest! {
         let status = |fate| match fate {
             Fate::Failed => MemberStatus::Failed,
             Fate::Left => MemberStatus::Left,
-            Fate::Answers | Fate::AnswersTwice | Fate::Lost | Fate::Old => MemberStatus::Alive,
+            Fate::Answers | Fate::AnswersTwice | Fate::Lost => MemberStatus::Alive,
         };
         let members = [0, 1, 2].map(|it| member(names[it], status(fates[it])));
         let (question, state) = (Question::Keys(prefix), &Snapshot::default());
@@ -293,7 +292,6 @@ proptest! {
             let report = agents[number].traffic.report(at(end - agents[number].started), &question);
             let reply = || match fates[number] {
                 Fate::Answers | Fate::AnswersTwice => Ok(cbor::decode(&cbor::encode(&report)).unwrap()),
-                Fate::Old => Err(Error::NeedsUpgrade),
                 Fate::Lost | Fate::Failed | Fate::Left => Err(Error::Timeout),
             };
             for _ in 0..=u8::from(fates[number] == Fate::AnswersTwice) {

@@ -116,10 +116,10 @@ pub struct Report {
     /// The problems that only this agent can see.
     #[n(6)]
     pub findings: Vec<Finding>,
-    /// The end of the log of a server. Releases up to 0.3.0 do not report it.
+    /// The end of the log of a server.
     #[n(7)]
     pub last: Option<LogId>,
-    /// The newest backups that it has heard of. Releases up to 0.3.0 do not report them.
+    /// The newest backups that it has heard of.
     #[n(8)]
     pub backups: Option<Vec<BackupRecord>>,
     /// The time since a server has last read all its files. Releases up to 0.4.0 never do.

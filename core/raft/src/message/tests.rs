@@ -66,7 +66,7 @@ fn message() -> impl Strategy<Value = Message> {
                 commit: index,
                 horizon: index,
                 abandoned: c,
-                lease_ms: flag.then_some(b as u32),
+                lease_ms: b as u32,
             },
             8 => Message::HeartbeatResponse { term, round, matched: index, agreed: Index(c) },
             9 => Message::TimeoutNow { term, abandoned: c },
@@ -152,8 +152,7 @@ fn messages_keep_their_bytes() {
             Message::AppendEntriesResponse { term, result: conflict },
             "83 06 03 83 02 19012d 82 02 19012c",
         ),
-        (heartbeat(None), "86 07 03 82 05 1903e8 19012c 19012d 01"),
-        (heartbeat(Some(100)), "87 07 03 82 05 1903e8 19012c 19012d 01 1864"),
+        (heartbeat(100), "87 07 03 82 05 1903e8 19012c 19012d 01 1864"),
         (
             Message::HeartbeatResponse { term, round, matched: index, agreed: Index(301) },
             "85 08 03 82 05 1903e8 19012c 19012d",

@@ -46,7 +46,7 @@ fn planted_bugs_are_caught() {
         Bug::R11, Bug::R12, Bug::R13, Bug::R14, Bug::R15, Bug::R16, Bug::R19, Bug::R20, Bug::R20Even, Bug::R21,
         Bug::R22, Bug::R23, Bug::R24, Bug::R25, Bug::R26, Bug::R27, Bug::R28, Bug::R29, Bug::R31, Bug::R32,
         Bug::R33, Bug::R34, Bug::R35, Bug::R36, Bug::R37, Bug::R38, Bug::R40, Bug::R41, Bug::R42, Bug::R43,
-        Bug::R44, Bug::R45, Bug::R46, Bug::R47, Bug::R48, Bug::R49, Bug::R50, Bug::R51, Bug::M01, Bug::M02,
+        Bug::R44, Bug::R45, Bug::R46, Bug::R47, Bug::R48, Bug::R49, Bug::R51, Bug::M01, Bug::M02,
         Bug::M03, Bug::M04, Bug::M05, Bug::M06, Bug::M07, Bug::M08, Bug::M10, Bug::S01, Bug::S02, Bug::S03,
         Bug::S04, Bug::S05,
     ];

@@ -102,7 +102,7 @@ fn a_follower_of_an_unreachable_leader_starts_an_election_soon_after_its_promise
 
 fn early_election() {
     let at = |ms| Instant::from_start(Duration::from_millis(ms));
-    for (lease_ms, promise) in [(Some(100), 200), (Some(500), 1_000), (None, 5_500)] {
+    for (lease_ms, promise) in [(100, 200), (500, 1_000), (2_750, 5_500)] {
         let config = Config::lan(5).with_fast_failover();
         let mut node = Node::new(ServerId(1), config, Restored::default(), 1, at(0));
         let voters = (1..=3).map(|it| (ServerId(it), it.to_string()));
@@ -115,7 +115,7 @@ fn early_election() {
         node.probed(at(100), ProbeId(1), ProbeResult::Refused);
         for (ms, role) in [(promise - 1, Role::Follower), (promise + 25, Role::Candidate)] {
             node.handle_timeout(at(ms));
-            assert_eq!(node.role(), role, "{ms} ms after a heartbeat with the lease {lease_ms:?}");
+            assert_eq!(node.role(), role, "{ms} ms after a heartbeat with the lease {lease_ms}");
         }
     }
 }
@@ -232,7 +232,7 @@ fn follower_that_lacks_an_entry() -> Node {
     node.step(
         now,
         two,
-        Message::Heartbeat { term, round, commit, horizon, abandoned: 0, lease_ms: None },
+        Message::Heartbeat { term, round, commit, horizon, abandoned: 0, lease_ms: 2_750 },
     );
     let seq = std::iter::from_fn(|| node.poll_output())
         .find_map(|it| if let Output::Persist(it) = it { Some(it.seq) } else { None });
@@ -273,7 +273,7 @@ fn rejected_heartbeat() {
         commit: nothing,
         horizon: nothing,
         abandoned: 0,
-        lease_ms: None,
+        lease_ms: 2_750,
     };
     node.step(now, two, heartbeat);
     let answer = node.poll_output();

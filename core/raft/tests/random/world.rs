@@ -547,7 +547,7 @@ impl World {
         if self.loses(from, to) {
             return;
         }
-        let bytes = cbor::encode(&self.timing(from).translate(self.timing(to), message));
+        let bytes = cbor::encode(&message);
         let copies = 1 + u64::from(self.rng.chance(self.faults.duplicate, 1_000));
         for _ in 0..copies {
             let late = self.rng.chance(self.faults.late, 1_000);

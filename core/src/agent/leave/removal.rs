@@ -1,30 +1,21 @@
 //! How a server that leaves gets itself removed from the Raft configuration.
 //!
-//! The server repeats [`Call::Leave`] until the leader confirms the removal. A leader of an earlier release does
-//! not know that call. It gets the request of `raft remove-peer` instead, which needs a token.
+//! The server repeats [`Call::Leave`] until the leader confirms the removal.
 
-use bytes::Bytes;
-use tribune_api::http::{Method, OwnedRequest, Response};
-use tribune_api::operator::PeerName;
+use tribune_api::http::Response;
 use tribune_base::bug;
-use tribune_base::id::ServerId;
-use tribune_base::secret::Secret;
 use tribune_base::time::Instant;
 
 use super::RETRY;
 use crate::cx::Cx;
 use crate::cx::calls::{Origin, Target};
 use crate::server::consensus::Consensus;
-use crate::wire::rpc::{Call, Forward, Recipient, Request, RpcError};
+use crate::wire::rpc::{Call, RpcError};
 
 /// The progress of this server's removal.
 #[derive(Debug)]
 pub(super) struct Removal {
     state: State,
-    /// Whether a server has not known [`Call::Leave`].
-    has_earlier_release: bool,
-    /// The token for such a server.
-    token: Option<Secret>,
     /// Why the last call has not confirmed the removal.
     refusal: Option<String>,
 }
@@ -39,9 +30,8 @@ enum State {
 }
 
 impl Removal {
-    pub(super) fn new(now: Instant, token: Option<Secret>) -> Self {
-        let (has_earlier_release, token) = if bug!(M16) { (true, None) } else { (false, token) };
-        Self { state: State::Due(now), has_earlier_release, token, refusal: None }
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { state: State::Due(now), refusal: None }
     }
 
     /// Whether no other server relies on this one.
@@ -51,32 +41,16 @@ impl Removal {
 
     /// Asks the leader, if that is due. A server that was removed earlier knows no leader, so it asks all servers.
     pub(super) fn request(&mut self, cx: &mut Cx, consensus: &Consensus, deadline: Instant) {
-        if !matches!(self.state, State::Due(at) if at <= cx.now()) {
+        if !matches!(self.state, State::Due(at) if at <= cx.now()) || bug!(M16) {
             return;
         }
-        let (target, recipient) = match consensus.other_leader() {
-            Some(_) => (Target::Leader, Recipient::Leader),
-            None => (Target::AnyServer, Recipient::AnyServer),
+        let target = match consensus.other_leader() {
+            Some(_) => Target::Leader,
+            None => Target::AnyServer,
         };
-        let call = if self.has_earlier_release {
-            Call::Forward(Forward { request: self.remove_peer(cx), recipient })
-        } else {
-            Call::Leave { server: consensus.raft().id(), cluster: consensus.cluster() }
-        };
+        let call = Call::Leave { server: consensus.raft().id(), cluster: consensus.cluster() };
         self.state = State::Requested;
         cx.call(call, target, Origin::Removal, deadline.min(cx.now() + RETRY * 40));
-    }
-
-    fn remove_peer(&self, cx: &Cx) -> Request {
-        Request::Http(OwnedRequest {
-            method: Method::Delete,
-            path: "/v1/operator/raft/peer".to_owned(),
-            query: format!("id={}", cx.config().id),
-            token: self.token.clone(),
-            body: Bytes::new(),
-            query_source: Default::default(),
-            remote: None,
-        })
     }
 
     /// A call has ended.
@@ -85,11 +59,9 @@ impl Removal {
             return;
         }
         self.state = State::Due(cx.now() + RETRY);
-        let absent = Response::from(PeerName::Id(ServerId::from(cx.config().id)).unknown());
         match result {
-            Ok(it) if it.status == 200 || it.body == absent.body => self.state = State::Confirmed,
+            Ok(it) if it.status == 200 => self.state = State::Confirmed,
             Ok(it) => self.refusal = Some(String::from_utf8_lossy(&it.body).into_owned()),
-            Err(RpcError::Unsupported) => self.has_earlier_release = true,
             Err(error) if error.is_final() => self.refusal = Some(error.to_string()),
             Err(_) => {}
         }
@@ -99,9 +71,6 @@ impl Removal {
     pub(super) fn failure(&self, consensus: &Consensus) -> String {
         let raft = consensus.raft();
         match &self.refusal {
-            Some(text) if self.has_earlier_release => {
-                format!("the leader has an earlier release, and answers: {text}")
-            }
             Some(text) => text.clone(),
             None if raft.is_leader() => "no other voter has taken over the leadership".to_owned(),
             None => "no leader has confirmed the removal, which may still take effect".to_owned(),

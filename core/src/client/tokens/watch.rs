@@ -134,11 +134,6 @@ impl Tokens {
                     changed.into_iter().filter(|it| self.known.contains_key(it) && !bug!(A18));
                 known.for_each(|it| self.watch.ask_first(it));
             }
-            // The server has an earlier release, so the agent asks for each token at intervals.
-            Err(RpcError::Unsupported) => {
-                self.watch.next_call = cx.now() + HOLD;
-                self.known.keys().for_each(|it| self.watch.ask_first(*it));
-            }
             Ok(_) | Err(_) if is_last => self.on_outage(cx),
             Ok(_) | Err(_) => {}
         }

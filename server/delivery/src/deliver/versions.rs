@@ -140,7 +140,7 @@ impl Delivery {
     /// a deployment must be able to tell that from an earlier death.
     pub(super) async fn announce(&mut self, now: Instant, links: &Links<'_>) {
         let is_stored = |it: &Option<Report>, seen: &str| {
-            it.as_ref().is_none_or(|it| it.seen == seen && it.has_started == Some(true))
+            it.as_ref().is_none_or(|it| it.seen == seen && it.has_started)
         };
         if links.stored.borrow().is_none()
             || !self.runs_newest()
@@ -189,7 +189,7 @@ impl Delivery {
             (None, state) => (newest, state),
         };
         let ((reads, _, seen), (index, version)) = (subject.at_home(), applied.clone());
-        let has_started = Some(subject.version == running.version);
+        let has_started = subject.version == running.version;
         Report { index, version, state, seen, has_started, crashes: 0, has_stopped: false, reads }
     }
 }

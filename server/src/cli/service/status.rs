@@ -47,8 +47,7 @@ pub(crate) struct Show {
 #[serde(rename_all = "PascalCase")]
 struct Summary {
     name: String,
-    /// Empty if the server runs a release up to 0.3.0.
-    #[serde(default, skip_serializing)]
+    #[serde(skip_serializing)]
     health: String,
     instances: usize,
     passing: usize,

@@ -76,7 +76,7 @@ impl World {
             commit: Index(0),
             horizon: Index(0),
             abandoned: 0,
-            lease_ms: None,
+            lease_ms: 100,
         };
         let message =
             ServerMessage::Raft(agent.clusters().last().copied().unwrap_or_default(), message);

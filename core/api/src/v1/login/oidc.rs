@@ -97,7 +97,6 @@ pub struct Callback {
 /// that address must not give the code of one to another (RFC 9207).
 #[derive(Debug)]
 pub struct ExpectedIssuer<'a> {
-    /// Empty: the server is of an earlier release, and has not named it.
     pub(crate) url: &'a str,
     /// Whether the provider promises to name itself in each callback.
     pub(crate) is_required: bool,
@@ -261,7 +260,7 @@ impl<'a> ExpectedIssuer<'a> {
     /// Like [`Callback::parse`]. A callback of another provider has no code.
     pub fn callback(&self, query: &str) -> Callback {
         let (mut callback, url) = (Callback::parse(query), self.url);
-        if !url.is_empty() && parameters(query, "iss").any(|it| it != url) {
+        if parameters(query, "iss").any(|it| it != url) {
             callback.code = Err(format!(
                 "The login began at {url:?}, but another provider has answered (iss). Sign in again."
             ));

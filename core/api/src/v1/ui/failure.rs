@@ -59,10 +59,6 @@ pub(crate) fn instead_of_status(path: &str) -> Option<Response> {
 pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> Response {
     let is_error = 400 <= response.status && response.content == Content::Text;
     let Some(path) = Path::parse(request.path).filter(|_| is_error) else { return response };
-    // A server of a release up to 0.3.0 lacks the first page.
-    if let Some(redirect) = instead_of_status(request.path).filter(|_| response.status == 404) {
-        return redirect;
-    }
     let own = &context.datacenter;
     let text = String::from_utf8_lossy(&response.body);
     let is_about_token = response.status == 403

@@ -189,9 +189,7 @@ impl Session<'_> {
             })
         }));
         let error = String::from_utf8_lossy(&reply.body);
-        // Servers of earlier releases lack the path.
-        let providers =
-            if matches!(reply.status, 200 | 404) { Ok(&*providers) } else { Err(&*error) };
+        let providers = if reply.status == 200 { Ok(&*providers) } else { Err(&*error) };
         page.body =
             user::offer(&String::from_utf8_lossy(&page.body), &self.next(request), providers)
                 .into();

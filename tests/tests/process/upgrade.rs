@@ -14,6 +14,7 @@ use tribune_tests::cluster::Cluster;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
+use crate::accidents::finding;
 use crate::clocks::{fake_clock, set_clock, wall};
 
 in_both_modes!(
@@ -21,8 +22,6 @@ in_both_modes!(
     servers_are_restarted_under_load_without_a_failed_request,
     #[ignore = "needs an earlier release: use tests/check-release upgrades"]
     servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request,
-    #[ignore = "needs an earlier release: use tests/check-release upgrades"]
-    the_format_rises_after_the_upgrade_of_the_last_server,
     #[ignore = "use .ci/run processes"]
     one_capped_server_keeps_the_format_until_its_cap_is_removed,
 );
@@ -48,40 +47,59 @@ fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request(mode
     });
 }
 
-fn the_format_rises_after_the_upgrade_of_the_last_server(mode: Mode) {
-    let mut all = start_old(mode);
-    under_load(&mut all, |servers, loads| {
-        for n in 0..servers.len() {
-            assert!(!servers.iter().any(|it| it.log().contains(RAISED)), "after {n} servers");
-            replace(&mut servers[n], binary(), loads);
-        }
-        servers.iter().for_each(|it| it.expect_log(RAISED));
-        write_rows(&servers[0], &NEW_FIELDS);
-        for server in servers {
-            replace(server, binary(), loads);
-            check_rows(server, &NEW_FIELDS);
-            assert_eq!(server.log().matches(RAISED).count(), 1);
-        }
-    });
-    // The old client agent reads these rows, also from its views.
-    check_rows(&all.client, &NEW_FIELDS);
+#[test]
+#[ignore = "needs a release before 0.4.0: use tests/check-release upgrades"]
+fn an_agent_that_is_too_old_is_refused_in_both_pools() {
+    let old = old_binary().unwrap();
+    let server = start_ready("n1", binary(), &["-server", "-bootstrap"]);
+    let client = start_as("c1", &old, &[&format!("-retry-join={}", server.lan)]);
+    let wan = format!("-retry-join-wan={}", server.wan);
+    let remote = start_as("m1", &old, &["-server", "-bootstrap", "-datacenter=dc2", &wan]);
+    for (agent, name, pool) in [(&client, "c1", ""), (&remote, "m1.dc2", "?wan=1")] {
+        server.expect_log(&format!("Member '{name}' has release 0."));
+        agent.expect_log(&format!("upgrade {name}"));
+        let members = server.get(&format!("/v1/agent/members{pool}")).json();
+        assert_eq!(members.as_array().unwrap().len(), 1, "{members}");
+    }
+    assert!(finding(&server, "member_refused").contains("upgrade all agents to 0.4.0"));
+    assert_eq!(server.put("/v1/kv/a", "").text(), "true");
 }
 
 #[test]
-#[ignore = "needs an earlier release: use tests/check-release upgrades"]
-fn a_replica_of_any_release_gets_format_3_after_the_upgrade_of_its_last_server() {
+#[ignore = "needs a release before 0.4.0: use tests/check-release upgrades"]
+fn a_server_stops_in_a_cluster_that_is_too_old_and_can_go_back() {
+    let old = old_binary().unwrap();
+    let mut all = start_old(Mode::Open);
+    write_rows(&all.client, &ROWS);
+    let server = &mut all.servers[0];
+    server.signal("TERM");
+    assert_eq!(server.wait(), Some(0));
+    start(server, binary());
+    assert!(server.wait().is_some_and(|code| code != 0), "{}", server.log());
+    server.expect_log("its cluster needs servers with a release before 0.4.0");
+    check_rows(&all.client, &ROWS);
+
+    let server = &mut all.servers[0];
+    start(server, &old);
+    server.wait_until_ready();
+    check_rows(server, &ROWS);
+}
+
+#[test]
+#[ignore = "use tests/check-release upgrades"]
+fn format_3_of_a_replica_waits_for_the_last_server() {
     let source = start_ready("s1", binary(), &["-server", "-bootstrap", "-datacenter=dc2"]);
-    under_load(&mut start_old(Mode::Open), |servers, loads| {
+    under_load(&mut start_capped(Mode::Open, 2), |servers, loads| {
         for server in &mut *servers {
             server.add_argument(format!("-retry-join-wan={}", source.wan));
             server.add_argument(
                 r#"-hcl=kv_replication { source_datacenter = "dc2", prefixes = ["copy/"] }"#,
             );
-            replace(server, &old_binary().unwrap(), loads);
+            replace(server, binary(), loads);
         }
         for n in 0..servers.len() {
             assert!(!servers.iter().any(|it| it.log().contains(THIRD)), "after {n} servers");
-            replace(&mut servers[n], binary(), loads);
+            remove_cap(&mut servers[n], loads);
             let key = format!("/v1/kv/copy/{n}");
             source.put(&key, "");
             eventually("the key is copied", || servers[n].get(&key).status == 200);
@@ -92,45 +110,17 @@ fn a_replica_of_any_release_gets_format_3_after_the_upgrade_of_its_last_server()
 
 #[test]
 #[ignore = "needs an earlier release: use tests/check-release upgrades"]
-fn the_old_build_refuses_a_directory_of_format_2_and_restores_its_backup() {
-    let old = old_binary().unwrap();
-    for settings in ["raft_snapshot_threshold = 9999", FREQUENT_SNAPSHOTS] {
-        let mut server = Agent::start_server("n1", "dc1", &["-hcl", settings]);
-        write_rows(&server, &NEW_FIELDS);
-        if settings == FREQUENT_SNAPSHOTS {
-            eventually("there is a snapshot", || {
-                server.is_ready() && server.log().contains("snapshot saved")
-            });
-        }
-        let backup = server.dir().join("backup.snap").display().to_string();
-        server.run(&["snapshot", "save", &backup]);
-        server.kill();
-        let before = server.log().len();
-        start(&mut server, &old);
-        assert_eq!(server.wait(), Some(1));
-        assert!(server.log()[before..].contains("format 2"), "{}", server.log());
-        start(&mut server, binary());
-        server.wait_until_ready();
-        check_rows(&server, &NEW_FIELDS);
-
-        let restored = start_ready("n1", &old, &["-server", "-bootstrap"]);
-        restored.run(&["snapshot", "restore", &backup]);
-        check_rows(&restored, &NEW_FIELDS);
-    }
-}
-
-#[test]
-#[ignore = "needs an earlier release: use tests/check-release upgrades"]
 fn single_sign_on_waits_for_the_last_server_and_the_old_build_restores_its_history() {
     use crate::sign_on::{HISTORY, Provider, REDIRECT, USER};
 
-    let (mut all, provider) = (start_old(Mode::Secure), Provider::start());
+    let (mut all, provider) = (start_capped(Mode::Secure, 2), Provider::start());
     let create = |it: &Agent| it.put("/v1/acl/auth-method", provider.method(REDIRECT).to_string());
     for n in 0..3 {
         assert_ne!(create(&all.servers[0]).status, 200, "after {n} servers");
         all.servers[n].add_argument(HISTORY);
+        all.servers[n].arguments.retain(|it| !it.starts_with(MAX_FORMAT));
         all.servers[n].kill();
-        start(&mut all.servers[n], binary());
+        all.servers[n].spawn();
         all.servers[n].wait_until_ready();
     }
     let server = &all.servers[all.follower()];
@@ -168,22 +158,21 @@ fn servers_in_format_3_are_upgraded_and_rolled_back_with_single_sign_on() {
 }
 
 #[test]
-#[ignore = "needs an earlier release: use tests/check-release upgrades"]
-fn format_4_needs_all_servers_and_old_client_agents_use_it() {
+#[ignore = "use tests/check-release upgrades"]
+fn format_4_waits_for_the_last_server() {
     use crate::sequences::{
         SESSION_CHECK, change_service_and_check, expect_check_to_follow_its_session,
     };
 
-    let mut all = start_old(Mode::Secure);
+    let mut all = start_capped(Mode::Secure, 3);
     under_load(&mut all, |servers, loads| {
         for n in 0..servers.len() {
             if n != 0 {
                 let refusal = servers[0].put("/v1/catalog/register", SESSION_CHECK);
                 assert!(refusal.text().contains("needs a later release"), "after {n}: {refusal:?}");
-                // An old server would refuse it by itself, and then differ from the others.
                 assert_eq!(change_service_and_check(&servers[0], "v1", "cas"), 409, "after {n}");
             }
-            replace(&mut servers[n], binary(), loads);
+            remove_cap(&mut servers[n], loads);
         }
         eventually("all servers accept the check", || {
             servers[0].put("/v1/catalog/register", SESSION_CHECK).status == 200
@@ -281,16 +270,12 @@ fn writes_pass_between_datacenters_of_any_release_and_format() {
 }
 
 fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
-    let mut all = Datacenter::start_with(mode, |it| {
-        configure(it);
-        it.add_argument(CAP);
-    });
+    let mut all = start_capped(mode, 1);
     under_load(&mut all, |servers, loads| {
         for n in 0..servers.len() {
             assert!(servers.iter().all(|it| formats(it, "")[1] == "1"), "after {n} servers");
             assert_eq!(formats(&servers[n], "?wan=1"), ["1", "1"]);
-            servers[n].arguments.retain(|it| it != CAP);
-            replace(&mut servers[n], binary(), loads);
+            remove_cap(&mut servers[n], loads);
         }
         for server in &*servers {
             server.expect_log(RAISED);
@@ -333,6 +318,18 @@ fn start_old(mode: Mode) -> Datacenter {
             agent.binary = old_binary().unwrap();
         }
     })
+}
+
+fn start_capped(mode: Mode, format: u8) -> Datacenter {
+    Datacenter::start_with(mode, move |agent| {
+        configure(agent);
+        agent.add_argument(format!("{MAX_FORMAT} = {format}"));
+    })
+}
+
+fn remove_cap(server: &mut Agent, loads: &[Load]) {
+    server.arguments.retain(|it| !it.starts_with(MAX_FORMAT));
+    replace(server, binary(), loads);
 }
 
 fn configure(agent: &mut Agent) {
@@ -422,9 +419,14 @@ fn start(agent: &mut Agent, binary: &Path) {
     agent.spawn();
 }
 
-fn start_ready(name: &str, binary: &Path, arguments: &[&str]) -> Agent {
+fn start_as(name: &str, binary: &Path, arguments: &[&str]) -> Agent {
     let mut agent = Agent::prepare_as(name, &[&["-bind=127.0.0.1"], arguments].concat());
     start(&mut agent, binary);
+    agent
+}
+
+fn start_ready(name: &str, binary: &Path, arguments: &[&str]) -> Agent {
+    let mut agent = start_as(name, binary, arguments);
     agent.wait_until_ready();
     agent
 }
@@ -485,6 +487,7 @@ impl Load {
     }
 }
 
+const MAX_FORMAT: &str = "-hcl=max_format";
 const CAP: &str = "-hcl=max_format = 1";
 
 /// What a server logs when its format rises.

@@ -13,8 +13,6 @@
 //! A reader borrows from its input: it slices [`Bytes`] and does not copy them. It checks each length
 //! before it allocates memory.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
 use crate::time::Duration;
@@ -50,42 +48,23 @@ pub enum DecodeError {
 
 /// Reads the fields of a message, one after the other.
 #[derive(Clone, Debug)]
-pub struct Reader<B = Bytes> {
-    bytes: B,
+pub struct Reader {
+    bytes: Bytes,
     at: usize,
 }
 
 /// One field of a message.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Field<B = Bytes> {
+pub struct Field {
     /// The tag, which identifies the field.
     pub tag: u32,
-    value: Value<B>,
+    value: Value,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum Value<B> {
+enum Value {
     Number(u64),
-    Bytes(B),
-}
-
-/// The input of a [`Reader`]. Parts of [`Bytes`] can outlive the reader. Parts of a slice are cheaper,
-/// because they need no reference count.
-pub trait Source: AsRef<[u8]> + Clone {
-    /// Returns the part at `range`, which must be within the input.
-    fn part(&self, range: Range<usize>) -> Self;
-}
-
-impl Source for Bytes {
-    fn part(&self, range: Range<usize>) -> Self {
-        self.slice(range)
-    }
-}
-
-impl Source for &[u8] {
-    fn part(&self, range: Range<usize>) -> Self {
-        &self[range]
-    }
+    Bytes(Bytes),
 }
 
 impl Reader {
@@ -93,28 +72,14 @@ impl Reader {
     pub fn new(bytes: Bytes) -> Self {
         Self { bytes, at: 0 }
     }
-}
-
-impl<'a> Reader<&'a [u8]> {
-    /// Starts to read `bytes`. The values borrow from them.
-    pub const fn borrowed(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0 }
-    }
-}
-
-impl<B: Source> Reader<B> {
-    /// The number of bytes that were read.
-    pub const fn position(&self) -> usize {
-        self.at
-    }
 
     /// Reads the next field. Returns `None` at the end.
     ///
     /// # Errors
     ///
     /// The message ends inside a field or is malformed. The reader cannot be used after that.
-    pub fn field(&mut self) -> Result<Option<Field<B>>, DecodeError> {
-        if self.at == self.bytes.as_ref().len() {
+    pub fn field(&mut self) -> Result<Option<Field>, DecodeError> {
+        if self.at == self.bytes.len() {
             return Ok(None);
         }
         let key = self.varint()?;
@@ -124,10 +89,10 @@ impl<B: Source> Reader<B> {
             2 => {
                 let len = usize::try_from(self.varint()?).map_err(|_| DecodeError::Truncated)?;
                 let end = self.at.checked_add(len).ok_or(DecodeError::Truncated)?;
-                if self.bytes.as_ref().len() < end {
+                if self.bytes.len() < end {
                     return Err(DecodeError::Truncated);
                 }
-                let value = self.bytes.part(self.at..end);
+                let value = self.bytes.slice(self.at..end);
                 self.at = end;
                 Value::Bytes(value)
             }
@@ -139,7 +104,7 @@ impl<B: Source> Reader<B> {
     fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0;
         for shift in (0..).step_by(7) {
-            let byte = *self.bytes.as_ref().get(self.at).ok_or(DecodeError::Truncated)?;
+            let byte = *self.bytes.get(self.at).ok_or(DecodeError::Truncated)?;
             self.at += 1;
             // The tenth byte has room for one bit.
             if shift == 63 && 1 < byte || 63 < shift {
@@ -154,7 +119,7 @@ impl<B: Source> Reader<B> {
     }
 }
 
-impl<B: Source> Field<B> {
+impl Field {
     /// The field as a number.
     ///
     /// # Errors
@@ -165,15 +130,6 @@ impl<B: Source> Field<B> {
             Value::Number(value) => Ok(value),
             Value::Bytes(_) => Err(self.invalid_value()),
         }
-    }
-
-    /// The field as a number of at most 32 bits.
-    ///
-    /// # Errors
-    ///
-    /// It is bytes, or too large.
-    pub fn u32(&self) -> Result<u32, DecodeError> {
-        u32::try_from(self.u64()?).map_err(|_| self.invalid_value())
     }
 
     /// The field as a flag.
@@ -190,7 +146,7 @@ impl<B: Source> Field<B> {
     /// # Errors
     ///
     /// It is a number.
-    pub fn bytes(&self) -> Result<B, DecodeError> {
+    pub fn bytes(&self) -> Result<Bytes, DecodeError> {
         match &self.value {
             Value::Bytes(value) => Ok(value.clone()),
             Value::Number(_) => Err(self.invalid_value()),
@@ -203,7 +159,7 @@ impl<B: Source> Field<B> {
     ///
     /// It is a number, or not UTF-8.
     pub fn text(&self) -> Result<String, DecodeError> {
-        self.str().map(ToOwned::to_owned)
+        String::from_utf8(self.bytes()?.into()).map_err(|_| self.invalid_value())
     }
 
     /// The field as a duration in nanoseconds.
@@ -215,30 +171,6 @@ impl<B: Source> Field<B> {
         self.u64().map(Duration::from_nanos)
     }
 
-    /// As [`bytes`](Self::bytes), but consumes the field.
-    ///
-    /// # Errors
-    ///
-    /// It is a number.
-    pub fn into_bytes(self) -> Result<B, DecodeError> {
-        match self.value {
-            Value::Bytes(value) => Ok(value),
-            Value::Number(_) => Err(self.invalid_value()),
-        }
-    }
-
-    /// The field as a text.
-    ///
-    /// # Errors
-    ///
-    /// It is a number, or not UTF-8.
-    pub fn str(&self) -> Result<&str, DecodeError> {
-        match &self.value {
-            Value::Bytes(value) => str::from_utf8(value.as_ref()).map_err(|_| self.invalid_value()),
-            Value::Number(_) => Err(self.invalid_value()),
-        }
-    }
-
     /// The field as 128 bits.
     ///
     /// # Errors
@@ -248,15 +180,6 @@ impl<B: Source> Field<B> {
         let bytes = self.bytes()?;
         let bytes = bytes.as_ref().try_into().map_err(|_| self.invalid_value())?;
         Ok(u128::from_be_bytes(bytes))
-    }
-
-    /// A reader for the nested message in the field.
-    ///
-    /// # Errors
-    ///
-    /// It is a number.
-    pub fn nested(&self) -> Result<Reader<B>, DecodeError> {
-        self.bytes().map(|bytes| Reader { bytes, at: 0 })
     }
 
     /// The error for a value that is not allowed in this field.
@@ -277,8 +200,8 @@ mod tests {
             Reader::new(Bytes::from_static(b"\x08\xac\x02\x12\x03web\x1a\x02\x08\x01"));
         let mut next = || reader.field().unwrap();
         assert_eq!(next().unwrap().u64(), Ok(300));
-        assert_eq!(next().unwrap().str(), Ok("web"));
-        let inner = next().unwrap().nested().unwrap().field().unwrap().unwrap();
+        assert_eq!(next().unwrap().text().as_deref(), Ok("web"));
+        let inner = Reader::new(next().unwrap().bytes().unwrap()).field().unwrap().unwrap();
         assert_eq!(inner.bool(), Ok(true));
         assert_eq!(next(), None);
     }

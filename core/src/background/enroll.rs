@@ -42,19 +42,25 @@ pub struct Subject {
 }
 
 /// A request for a certificate.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Request {
     /// The node that the certificate should name.
+    #[n(0)]
     pub node: Node,
     /// Why the agent may have it.
+    #[n(1)]
     pub proof: Proof,
     /// The key of the certificate, in DER format.
+    #[cbor(n(2), with = "minicbor::bytes")]
     pub public_key: Vec<u8>,
     /// The version of the cluster keys whose authorities the agent has stored.
+    #[n(3)]
     pub version: u64,
     /// The same in all repetitions of the request.
+    #[n(4)]
     pub attempt: Secret,
     /// Further DNS names and IP addresses for the certificate, under `auto_encrypt`.
+    #[n(5)]
     pub names: Vec<String>,
 }
 

@@ -8,17 +8,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::BytesMut;
-use minicbor::{Decode, Encode};
+use minicbor::Decode;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tribune_base::cbor;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
-use tribune_core::background::enroll as decided;
-pub use tribune_core::background::enroll::{EnrollError, Grant, Proof};
+use tribune_core::background::enroll::Enrollment;
+pub use tribune_core::background::enroll::{EnrollError, Grant, Proof, Request};
 use tribune_state::trust::KeyId;
 
-use super::certificate::Node;
 use super::trust::Trust;
 use super::{Material, Stream, agents, dial};
 use crate::frame;
@@ -33,58 +32,8 @@ pub struct JoinToken {
     pub secret: Secret,
 }
 
-/// A request for a certificate, as it is sent.
-#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
-pub struct Request {
-    /// The node that the certificate should name.
-    #[n(0)]
-    pub node: Node,
-    /// Why the agent may have it.
-    #[n(1)]
-    pub proof: Proof,
-    /// The key of the certificate, in DER format.
-    #[cbor(n(2), with = "minicbor::bytes")]
-    pub public_key: Vec<u8>,
-    /// The version of the cluster keys whose authorities the agent has stored.
-    #[n(3)]
-    pub version: u64,
-    /// The same in all repetitions of the request.
-    #[n(4)]
-    pub attempt: Secret,
-    /// Further DNS names and IP addresses for the certificate, under `auto_encrypt`.
-    #[n(5)]
-    pub names: Vec<String>,
-}
-
-/// A request that a server has received.
-#[derive(Debug)]
-pub struct Enrollment {
-    /// The request.
-    pub request: Request,
-    /// The node in the verified certificate of the agent, which may have expired: recently, or at any time beside
-    /// a join token.
-    pub certified: Option<Node>,
-    /// The address of the agent.
-    pub address: IpAddr,
-}
-
 /// The channel to the task that answers requests.
 pub type Enrollments = mpsc::Sender<(Enrollment, oneshot::Sender<Result<Grant, EnrollError>>)>;
-
-impl From<decided::Request> for Request {
-    fn from(it: decided::Request) -> Self {
-        let decided::Request { node, proof, public_key, version, attempt, names } = it;
-        Self { node, proof, public_key, version, attempt, names }
-    }
-}
-
-impl From<Enrollment> for decided::Enrollment {
-    fn from(Enrollment { request, certified, address }: Enrollment) -> Self {
-        let Request { node, proof, public_key, version, attempt, names } = request;
-        let request = decided::Request { node, proof, public_key, version, attempt, names };
-        Self { request, certified, address }
-    }
-}
 
 impl JoinToken {
     /// Draws a token for the servers of an authority.
@@ -111,39 +60,37 @@ pub fn draw_secret() -> Secret {
     Secret(format!("{:032x}", u128::from_be_bytes(entropy::secret())))
 }
 
-impl Request {
-    /// Sends the request to a server whose authority is in `material`, or is `pinned`. The handshake presents the
-    /// certificate in `material`, if there is one.
-    ///
-    /// # Errors
-    ///
-    /// The server cannot be reached, is not trusted, or has refused.
-    pub async fn send(
-        &self,
-        server: SocketAddr,
-        (material, pinned): (&Material, Option<KeyId>),
-        domain: &str,
-    ) -> Result<Grant, EnrollError> {
-        let exchange = async {
-            let mut trust = Trust::new(material, false).map_err(io::Error::other)?;
-            trust.pinned = pinned;
-            let config = trust.client_config(material, PROTOCOL).map_err(io::Error::other)?;
-            let connect = async { agents::connect(config, net::open(server).await?).await };
-            let mut stream = timeout(CONNECT_MAX, connect).await??;
-            let datacenter = &*self.node.datacenter;
-            let presented = stream.presented()?;
-            if !presented
-                .is_some_and(|it| it.certificate.server_datacenters(domain).contains(&datacenter))
-            {
-                return Err(io::Error::other(format!("it is not a server of {datacenter}")));
-            }
-            frame::write(&mut stream, &cbor::encode(self)).await?;
-            timeout(ANSWER_MAX, read(&mut stream, GRANT_LEN_MAX)).await?
-        };
-        exchange
-            .await
-            .map_err(|it| EnrollError::Unavailable(format!("{server}: {}", dial::reason(&it))))?
-    }
+/// Sends the request to a server whose authority is in `material`, or is `pinned`. The handshake presents the
+/// certificate in `material`, if there is one.
+///
+/// # Errors
+///
+/// The server cannot be reached, is not trusted, or has refused.
+pub async fn send(
+    request: &Request,
+    server: SocketAddr,
+    (material, pinned): (&Material, Option<KeyId>),
+    domain: &str,
+) -> Result<Grant, EnrollError> {
+    let exchange = async {
+        let mut trust = Trust::new(material, false).map_err(io::Error::other)?;
+        trust.pinned = pinned;
+        let config = trust.client_config(material, PROTOCOL).map_err(io::Error::other)?;
+        let connect = async { agents::connect(config, net::open(server).await?).await };
+        let mut stream = timeout(CONNECT_MAX, connect).await??;
+        let datacenter = &*request.node.datacenter;
+        let presented = stream.presented()?;
+        if !presented
+            .is_some_and(|it| it.certificate.server_datacenters(domain).contains(&datacenter))
+        {
+            return Err(io::Error::other(format!("it is not a server of {datacenter}")));
+        }
+        frame::write(&mut stream, &cbor::encode(request)).await?;
+        timeout(ANSWER_MAX, read(&mut stream, GRANT_LEN_MAX)).await?
+    };
+    exchange
+        .await
+        .map_err(|it| EnrollError::Unavailable(format!("{server}: {}", dial::reason(&it))))?
 }
 
 /// Reads the request of an agent within `request_max`, and sends it the answer of `enrollments`.
@@ -196,7 +143,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Agents of different releases use this protocol with each other.
 #[test]
 fn the_bytes_of_requests_and_grants_do_not_change() {
-    let node = Node {
+    let node = super::certificate::Node {
         datacenter: "dc1".into(),
         is_server: false,
         name: "c1".into(),

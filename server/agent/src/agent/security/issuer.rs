@@ -18,7 +18,7 @@ impl Credentials {
         let (enrollments, mut requests) = mpsc::channel(1);
         self.rpc.set_enrollments(enrollments);
         while let Some((enrollment, reply)) = requests.recv().await {
-            let (this, agent, enrollment) = (self.clone(), agent.clone(), enrollment.into());
+            let (this, agent) = (self.clone(), agent.clone());
             tokio::spawn(async move {
                 let result = this.grant(&agent, &enrollment).await;
                 record(&agent, &enrollment, result.as_ref().err());

@@ -20,7 +20,7 @@ use tribune_io::clock;
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::Material;
 use tribune_io::tls::certificate::Node;
-use tribune_io::tls::enroll::{EnrollError, Grant, Proof, Request, draw_secret};
+use tribune_io::tls::enroll::{self, EnrollError, Grant, Proof, draw_secret};
 use tribune_io::tls::issue::Key;
 
 use super::Credentials;
@@ -97,7 +97,7 @@ impl<'a> Courier<'a> {
                     let is_renewal = application.presents_certificate();
                     let trust = if is_renewal { (&certified, None) } else { (&self.files, pinned) };
                     let answer =
-                        Request::from(request).send(server, trust, &self.config.dns.domain).await;
+                        enroll::send(&request, server, trust, &self.config.dns.domain).await;
                     if application.has_met_silence(&answer, self.now()) {
                         application.start_over(Pool::all(self.config)[0].named_addresses().await);
                     }

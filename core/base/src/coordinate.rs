@@ -5,13 +5,16 @@
 //! point a little, so that distances approach round-trip times. The distance between two points then is an
 //! estimate also for agents that have never exchanged a message.
 
+use serde::Deserialize;
+
 use crate::time::Duration;
 
 /// The number of dimensions of the space.
 pub const DIMENSIONS: usize = 8;
 
 /// A point in the space. All lengths are in seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
+#[serde(rename_all = "PascalCase")]
 pub struct Coordinate {
     /// The Euclidean part of the point.
     pub vec: [f64; DIMENSIONS],

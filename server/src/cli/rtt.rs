@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
-use tribune_base::coordinate::{Coordinate, DIMENSIONS};
+use tribune_base::coordinate::Coordinate;
 
 use super::client::Client;
 use super::config::open;
@@ -43,17 +43,7 @@ struct NodeCoordinate {
     node: String,
     #[serde(default)]
     segment: String,
-    coord: Point,
-}
-
-/// A network coordinate in a response of the HTTP API.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Point {
-    vec: [f64; DIMENSIONS],
-    error: f64,
-    adjustment: f64,
-    height: f64,
+    coord: Coordinate,
 }
 
 #[derive(Debug, Deserialize)]
@@ -67,13 +57,6 @@ struct AgentInfo {
 struct AgentConfig {
     node_name: String,
     datacenter: String,
-}
-
-impl Point {
-    fn coordinate(&self) -> Coordinate {
-        let Self { vec, error, adjustment, height } = *self;
-        Coordinate { vec, error, adjustment, height }
-    }
 }
 
 impl Rtt {
@@ -99,7 +82,7 @@ impl Rtt {
         };
         let (one, other) =
             found.map_err(|name| format!("Could not find a coordinate for node {name:?}"))?;
-        let ms = one.coordinate().distance(&other.coordinate()).as_secs_f64() * 1_000.0;
+        let ms = one.distance(&other).as_secs_f64() * 1_000.0;
         let which = if self.wan { "WAN" } else { "LAN" };
         if self.format.is_json() {
             print_json(
@@ -127,7 +110,7 @@ impl Rtt {
         client: &Client,
         first: &str,
         second: &str,
-    ) -> Result<Result<(Point, Point), String>, Failure> {
+    ) -> Result<Result<(Coordinate, Coordinate), String>, Failure> {
         let split = |name: &str| {
             let (node, datacenter) = name.split_once('.')?;
             let whole = !node.is_empty() && !datacenter.is_empty() && !datacenter.contains('.');
@@ -140,7 +123,7 @@ impl Rtt {
         let all = client.get("/v1/coordinate/datacenters", &[]).and_then(|it| it.json());
         let all: Vec<DatacenterCoordinates> =
             all.map_err(|error| format!("Error getting coordinates: {error}"))?;
-        let mut found: BTreeMap<&str, [Option<&Point>; 2]> = BTreeMap::new();
+        let mut found: BTreeMap<&str, [Option<&Coordinate>; 2]> = BTreeMap::new();
         for DatacenterCoordinates { datacenter, pool, coordinates } in &all {
             for NodeCoordinate { node, coord, .. } in coordinates {
                 let both = found.entry(pool).or_default();
@@ -151,7 +134,7 @@ impl Rtt {
                 }
             }
         }
-        let both = found.values().find_map(|it| Some((it[0]?.clone(), it[1]?.clone())));
+        let both = found.values().find_map(|it| Some((*it[0]?, *it[1]?)));
         Ok(both.ok_or_else(|| first.to_owned()))
     }
 
@@ -161,11 +144,11 @@ impl Rtt {
         client: &Client,
         first: &str,
         second: &str,
-    ) -> Result<Result<(Point, Point), String>, Failure> {
+    ) -> Result<Result<(Coordinate, Coordinate), String>, Failure> {
         let coordinates = client.get("/v1/coordinate/nodes", &[]).and_then(|it| it.json());
         let coordinates: Vec<NodeCoordinate> =
             coordinates.map_err(|error| format!("Error getting coordinates: {error}"))?;
-        let of = |name: &str| -> BTreeMap<&str, &Point> {
+        let of = |name: &str| -> BTreeMap<&str, &Coordinate> {
             let of = coordinates.iter().filter(|it| it.node == name);
             of.map(|it| (it.segment.as_str(), &it.coord)).collect()
         };
@@ -173,7 +156,7 @@ impl Rtt {
         // A client agent is in one segment and a server in all, so the client's segment decides.
         let narrow = [&other, &one].into_iter().find(|it| it.len() == 1);
         let segment = narrow.and_then(|it| it.keys().next().copied()).unwrap_or_default();
-        let at = |it: &BTreeMap<&str, &Point>| it.get(segment).map(|it| (*it).clone());
+        let at = |it: &BTreeMap<&str, &Coordinate>| it.get(segment).map(|it| **it);
         Ok(match (at(&one), at(&other)) {
             (Some(one), Some(other)) => Ok((one, other)),
             (None, _) => Err(first.to_owned()),

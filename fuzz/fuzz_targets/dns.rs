@@ -17,7 +17,7 @@ use tribune_io::edge::dns::{DnsView, Responder, Source, Transport};
 fuzz_target!(|bytes: &[u8]| {
     let Some((flags, packet)) = bytes.split_first() else { return };
     let transport = if flags & 1 == 0 { Transport::Udp } else { Transport::Tcp };
-    let mut config = Config::new("dc1").with_alt_domain("example.test");
+    let mut config = Config { alt_domain: Some("example.test".to_owned()), ..Config::new("dc1") };
     config.disable_compression = flags & 2 != 0;
     config.enable_truncate = flags & 4 != 0;
     config.enable_additional_node_meta_txt = flags & 8 != 0;

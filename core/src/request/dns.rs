@@ -176,7 +176,7 @@ impl Attempt {
                     .ok()
             };
             let rows = (rows_of(local).state().all(), &*view.coordinates);
-            dns::answer_from_excerpts(question, rows, config, now_unix, rng, &of_alias)
+            dns::answer_in(question, rows, config, now_unix, rng, Some(&of_alias))
         };
         let mut found = answer(|it| &it.rows);
         // Gossip alone empties no answer.

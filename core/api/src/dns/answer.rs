@@ -6,7 +6,7 @@ use tribune_acl::Resource;
 use tribune_base::rng::Rng;
 use tribune_state::catalog::SERVERS_SERVICE;
 use tribune_state::excerpt::Subject;
-use tribune_state::{Node, Reader, Snapshot};
+use tribune_state::{Node, Reader};
 
 use super::host::{self, Target};
 use super::lookup::Candidate;
@@ -36,54 +36,9 @@ pub fn answer(
     answer_in(question, (snapshot, coordinates), config, now_unix, rng, None)
 }
 
-/// Answers like [`answer`], from the excerpt of the question's [`source`]. `others` returns the excerpts that aliases lead
-/// to. Without one, the answer lacks its records.
-pub fn answer_from_excerpts(
-    question: &Question<'_>,
-    rows: (Reader<'_>, &Coordinates),
-    config: &Config,
-    now_unix: u64,
-    rng: &mut Rng,
-    others: &dyn Fn(Subject) -> Option<Snapshot>,
-) -> Answer {
-    answer_in(question, rows, config, now_unix, rng, Some(others))
-}
-
-/// What the answer to a question is made from.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Source {
-    /// Only the name.
-    Name,
-    /// The rows of one subject.
-    Excerpt(Subject),
-    /// Any rows, or another datacenter.
-    State,
-}
-
-/// Finds out what the answer to `question` is made from.
-pub fn source(question: &Question<'_>, config: &Config) -> Source {
-    let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
-    let parsed = match name::parse(&name, config) {
-        Ok(parsed) => parsed,
-        Err(NameError::OutsideDomain) => return Source::Name,
-        Err(NameError::Unknown { .. }) => return Source::State,
-    };
-    match parsed.lookup {
-        Lookup::Reverse(_) | Lookup::Mesh(..) | Lookup::PreparedQuery(_) => Source::State,
-        _ if matches!(question.kind, RecordKind::Soa | RecordKind::Ns) => {
-            Source::Excerpt(Subject::Service(SERVERS_SERVICE.into()))
-        }
-        Lookup::Address(_) => Source::Name,
-        _ if parsed.datacenter.is_some_and(|it| it != config.datacenter) => Source::State,
-        Lookup::Apex | Lookup::Inner => Source::Name,
-        Lookup::Service { name, .. } | Lookup::Location { name, .. } => {
-            Source::Excerpt(Subject::Service(name.into()))
-        }
-        Lookup::Node(name) => Source::Excerpt(Subject::Node(name.into())),
-    }
-}
-
-fn answer_in(
+/// Answers like [`answer`]. With `excerpts`, `snapshot` is only the excerpt of the question's [`source`], and `excerpts`
+/// returns those that aliases lead to. Without one, the answer lacks its records.
+pub fn answer_in(
     question: &Question<'_>,
     (snapshot, coordinates): (Reader<'_>, &Coordinates),
     config: &Config,
@@ -128,6 +83,40 @@ fn answer_in(
         answer.authority.push(soa::record(&zone));
     }
     answer
+}
+
+/// What the answer to a question is made from.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Source {
+    /// Only the name.
+    Name,
+    /// The rows of one subject.
+    Excerpt(Subject),
+    /// Any rows, or another datacenter.
+    State,
+}
+
+/// Finds out what the answer to `question` is made from.
+pub fn source(question: &Question<'_>, config: &Config) -> Source {
+    let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
+    let parsed = match name::parse(&name, config) {
+        Ok(parsed) => parsed,
+        Err(NameError::OutsideDomain) => return Source::Name,
+        Err(NameError::Unknown { .. }) => return Source::State,
+    };
+    match parsed.lookup {
+        Lookup::Reverse(_) | Lookup::Mesh(..) | Lookup::PreparedQuery(_) => Source::State,
+        _ if matches!(question.kind, RecordKind::Soa | RecordKind::Ns) => {
+            Source::Excerpt(Subject::Service(SERVERS_SERVICE.into()))
+        }
+        Lookup::Address(_) => Source::Name,
+        _ if parsed.datacenter.is_some_and(|it| it != config.datacenter) => Source::State,
+        Lookup::Apex | Lookup::Inner => Source::Name,
+        Lookup::Service { name, .. } | Lookup::Location { name, .. } => {
+            Source::Excerpt(Subject::Service(name.into()))
+        }
+        Lookup::Node(name) => Source::Excerpt(Subject::Node(name.into())),
+    }
 }
 
 /// The answer if no state is available, because the cluster has no leader or the servers are

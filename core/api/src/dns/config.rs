@@ -147,25 +147,6 @@ impl Config {
             recursors: Recursors::default(),
         }
     }
-
-    /// Sets the name of the zone. Upper and lower case and dots around it do not matter.
-    #[must_use]
-    pub fn with_domain(mut self, domain: &str) -> Self {
-        self.domain = zone(domain);
-        self
-    }
-
-    /// Sets the second name of the zone.
-    #[must_use]
-    pub fn with_alt_domain(mut self, domain: &str) -> Self {
-        self.alt_domain = Some(zone(domain)).filter(|it| !it.is_empty());
-        self
-    }
-}
-
-/// Normalises the name of a zone.
-fn zone(domain: &str) -> String {
-    domain.trim_matches('.').to_ascii_lowercase()
 }
 
 impl Default for Recursors {
@@ -223,14 +204,6 @@ fn the_most_specific_ttl_wins() {
         assert_eq!(ttl.of(service), want, "{service}");
     }
     assert_eq!(ServiceTtl::default().of("web"), 0);
-}
-
-#[test]
-fn the_name_of_a_zone_is_normalised() {
-    let config = Config::new("DC1").with_domain(".Consul.").with_alt_domain("Example.COM.");
-    assert_eq!(config.domain, "consul");
-    assert_eq!(config.alt_domain.as_deref(), Some("example.com"));
-    assert_eq!(config.with_alt_domain("").alt_domain, None);
 }
 
 #[test]

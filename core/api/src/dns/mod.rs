@@ -35,7 +35,7 @@ mod zone;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{Source, answer, answer_from_excerpts, source, unavailable, unless_forbidden};
+pub use answer::{Source, answer, answer_in, source, unavailable, unless_forbidden};
 pub use config::{Config, Recursors, ServiceTtl, Soa};
 pub(crate) use explain::{Explanation, Omission};
 pub use forward::ForwardedQuestion;

@@ -374,13 +374,13 @@ mod tests {
         for name in ["", "com", "notconsul", "web.service.example.com", "consul.example"] {
             assert_eq!(parse(name, &config), Err(NameError::OutsideDomain), "{name}");
         }
-        let root = Config::new("dc1").with_domain(".");
+        let root = Config { domain: String::new(), ..Config::new("dc1") };
         assert_eq!(parse("web.service", &root).unwrap().lookup, service("web", None));
     }
 
     #[test]
     fn the_longer_name_of_the_zone_counts() {
-        let config = Config::new("dc1").with_alt_domain("test.consul");
+        let config = Config { alt_domain: Some("test.consul".to_owned()), ..Config::new("dc1") };
         let domain = |name| parse(name, &config).unwrap().domain;
         assert_eq!(domain("web.service.test.consul"), "test.consul");
         assert_eq!(domain("web.service.consul"), "consul");

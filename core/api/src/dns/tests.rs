@@ -576,7 +576,7 @@ fn the_settings_determine_the_ttl_of_records() {
 #[test]
 fn names_in_the_answer_end_like_the_name_in_the_question() {
     let snapshot = snapshot(catalog());
-    let config = Config::new("dc1").with_alt_domain("test.example");
+    let config = Config { alt_domain: Some("test.example".to_owned()), ..Config::new("dc1") };
     let answer = ask(&snapshot, &config, "warn.service.test.example", Srv, 0);
     let want = [
         "AN @ 0 SRV 1 3 85 dn5.node.dc1.test.example",

@@ -35,7 +35,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use tribune_base::rng::Rng;
 
 pub use self::recursor::Recursion;
 pub use self::responder::Responder;
@@ -57,43 +56,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server at `addr`, with one TCP listener and `sockets` UDP sockets. The kernel
-    /// distributes packets among the sockets, so use one for each core. Port zero selects a free
-    /// port.
-    ///
-    /// # Errors
-    ///
-    /// The server cannot listen at the address.
-    pub async fn start<N: Net, S: Source>(
-        net: &N,
-        addr: SocketAddr,
-        sockets: usize,
-        source: Arc<S>,
-        seed: u64,
-    ) -> io::Result<Self> {
-        let mut rng = Rng::stream(seed, "dns");
-        let mut responder = || Responder::new(Arc::clone(&source), rng.draw());
-        let first = net.bind(addr).await?;
-        let addr = first.local_addr()?;
-        let listener = net.listen(addr).await?;
-
-        let mut tasks = JoinSet::new();
-        tasks.spawn(udp::serve(first, responder()));
-        for _ in 1..sockets {
-            tasks.spawn(udp::serve(net.bind(addr).await?, responder()));
-        }
-        let limits = Connections::new(CONNECTIONS_PER_ADDRESS_MAX, 0);
-        tasks.spawn(tcp::serve(listener, Arc::clone(&source), limits, rng.draw()));
-        Ok(Self { addr, _tasks: tasks })
-    }
-
     /// Starts a server at `addr` for TCP only. [`serve_udp`] answers UDP packets, on other threads. The
     /// server shares the total limit of `connections`.
     ///
     /// # Errors
     ///
     /// The server cannot listen at the address.
-    pub async fn start_tcp<N: Net, S: Source>(
+    pub async fn start<N: Net, S: Source>(
         net: &N,
         addr: SocketAddr,
         source: Arc<S>,

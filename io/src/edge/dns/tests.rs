@@ -20,8 +20,9 @@ use tribune_base::id::Index;
 use tribune_core::View;
 use tribune_state::{Command, Registration, Service, Snapshot, Store};
 
-use super::{DnsView, Responder, Server, Source, Transport};
-use crate::net::TokioNet;
+use super::{DnsView, Responder, Server, Source, Transport, serve_udp};
+use crate::limit::Connections;
+use crate::net::{Net as _, TokioNet};
 
 fn view_of(snapshot: Snapshot) -> Arc<View> {
     Arc::new(View { snapshot, ..View::new(Arc::new(Context::new("dc1", "n1"))) })
@@ -434,8 +435,14 @@ async fn start() -> Server {
 /// Starts a server for `source`. Tries again if the selected port is free for UDP but not for TCP.
 async fn serve<S: Source>(source: Arc<S>) -> Server {
     let addr = SocketAddr::from(([127, 0, 0, 1], 0));
+    let limits = Connections::new(0, 0);
     for _ in 0..20 {
-        if let Ok(server) = Server::start(&TokioNet, addr, 2, Arc::clone(&source), 7).await {
+        let socket = TokioNet.bind(addr).await.unwrap();
+        if let Ok(server) =
+            Server::start(&TokioNet, socket.local_addr().unwrap(), Arc::clone(&source), &limits, 7)
+                .await
+        {
+            tokio::spawn(serve_udp(socket, source, 7));
             return server;
         }
     }

@@ -56,7 +56,7 @@ impl Edge {
             let failed = |it: io::Error| cannot_listen("DNS", addr, "ports.dns", &it);
             let source = Arc::clone(&catalog);
             let tcp =
-                DnsServer::start_tcp(&TokioNet, *addr, source, &live.connections, rng.draw()).await;
+                DnsServer::start(&TokioNet, *addr, source, &live.connections, rng.draw()).await;
             dns.push(tcp.map_err(failed)?);
             for _ in 0..sockets {
                 let source = Arc::clone(&catalog);

@@ -211,11 +211,6 @@ impl LocalServices {
         self.tables.services.get(id).map(|it| &it.row)
     }
 
-    /// The token in the registration of a service. If it is empty, the agent uses its own token.
-    pub fn service_token(&self, id: &str) -> Option<&str> {
-        self.tables.services.get(id).map(|it| it.definition.token.as_str())
-    }
-
     /// All checks, by id.
     pub fn checks(&self) -> impl Iterator<Item = &Check> {
         self.tables.checks.values().map(|it| &it.row)

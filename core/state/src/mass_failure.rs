@@ -318,12 +318,7 @@ impl<'a> Reader<'a> {
                 .is_some_and(|it| it.keeps && it.failed.contains_key(&position()))
     }
 
-    /// The current mass failures, by service. Their topic is [`catalog::Topic::All`].
-    pub fn mass_failures(self) -> impl Iterator<Item = MassFailure<'a>> {
-        self.state.mass_failure.ongoing.iter().filter_map(move |(it, _)| self.mass_failure(it))
-    }
-
-    /// The names of their services, in lower case.
+    /// The services with a mass failure, in lower case. Their topic is [`catalog::Topic::All`].
     pub fn mass_failure_names(self) -> impl Iterator<Item = &'a str> {
         let names = self.state.mass_failure.ongoing.iter().map(|it| &**it.0);
         names.filter(move |it| self.sees(Resource::Service, it))

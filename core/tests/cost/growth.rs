@@ -187,7 +187,7 @@ impl Server {
                 Registration { node, services, checks, ..Default::default() }.into(),
             ));
         }
-        assert_eq!(self.agent.view().snapshot.all().mass_failures().count(), count);
+        assert_eq!(self.agent.view().snapshot.all().mass_failure_names().count(), count);
     }
 
     fn resolve(&self, name: &str) {

@@ -173,12 +173,7 @@ impl Rpc {
         self.0.policy.send_modify(|it| it.tls = Arc::new(tls));
     }
 
-    /// Refuses these agents, and ends their connections.
-    pub fn set_evicted(&self, evicted: BTreeSet<ServerId>) {
-        self.follow_evictions(&Arc::new(evicted));
-    }
-
-    /// The same for a set that rarely changes.
+    /// Refuses these agents, and ends their connections. The set rarely changes.
     pub(crate) fn follow_evictions(&self, evicted: &Arc<BTreeSet<ServerId>>) {
         if !Arc::ptr_eq(&self.0.policy.borrow().evicted, evicted) {
             self.0.policy.send_modify(|it| it.evicted = Arc::clone(evicted));

@@ -140,7 +140,7 @@ async fn a_connection_ends_when_its_dialer_is_no_longer_accepted() {
         let mut pair = Pair::start(step(from, &own), step(2, &valid("server"))).await;
         assert!(pair.call(&propose(1, 1)).await.is_ok());
         match cause {
-            "eviction" => pair.listener.rpc.set_evicted([ServerId(1)].into()),
+            "eviction" => pair.listener.rpc.follow_evictions(&Arc::new([ServerId(1)].into())),
             _ => pair.listener.rpc.set_tls(step(3, &revoking(&own))),
         }
         assert_eq!(result(&mut pair.results).await.1, Err(RpcError::ConnectionLost), "{cause}");

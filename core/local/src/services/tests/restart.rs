@@ -32,7 +32,7 @@ fn registrations_survive_a_restart() {
     let ids: Vec<_> = after.local.checks().map(|it| it.id.as_str()).collect();
     assert_eq!(ids, ["_node_maintenance", "disk", "service:web"]);
     assert_eq!(after.local.service("web").unwrap().port, 80);
-    assert_eq!(after.local.service_token("web"), Some("t"));
+    assert_eq!(after.local.tables.services.get("web").unwrap().definition.token, "t");
     assert_eq!(after.local.check("_node_maintenance").unwrap().notes, "why");
     assert_eq!(before.files, after.files);
     after.assert_converged();

@@ -291,7 +291,7 @@ pub fn truncate(output: &str, len_max: usize) -> String {
     if output.len() <= len_max {
         return output.to_owned();
     }
-    let end = (0..=len_max).rev().find(|at| output.is_char_boundary(*at)).unwrap_or(0);
+    let end = output.floor_char_boundary(len_max);
     format!("{} ... (captured {end} of {} bytes)", &output[..end], output.len())
 }
 

@@ -413,9 +413,7 @@ impl Table {
                 Some(_) => shared.checked_sub(1)?,
                 None => shared,
             };
-            while !name.is_char_boundary(len) {
-                len -= 1;
-            }
+            len = name.floor_char_boundary(len);
         }
     }
 }

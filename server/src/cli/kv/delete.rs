@@ -8,7 +8,7 @@ use clap::Args;
 
 use self::tree::Tree;
 use super::put::{MISSING_CAS, MISSING_INDEX};
-use super::{filled_folder, key, path, reach};
+use super::{filled_folder, optional_key, path, reach};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -40,14 +40,7 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let key = match self.args.as_slice() {
-            [] => "",
-            [argument] => key(argument),
-            args => {
-                let count = args.len();
-                return Err(Failure::new(format!("Too many arguments (expected 1, got {count})")));
-            }
-        };
+        let key = optional_key(&self.args)?;
         if key.is_empty() && !self.recurse {
             return Err(Failure::new("Error! Missing KEY argument"));
         }

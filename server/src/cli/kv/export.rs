@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use tribune_api::delivery::is_reserved;
 
-use super::{Entry, Pair, directory, folder, key, list};
+use super::{Entry, Pair, directory, folder, list, optional_key};
 use crate::cli::client::Client;
 use crate::cli::format::indented;
 use crate::cli::target::Target;
@@ -28,14 +28,7 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let prefix = match self.args.as_slice() {
-            [] => "",
-            [argument] => key(argument),
-            args => {
-                let count = args.len();
-                return Err(Failure::new(format!("Too many arguments (expected 1, got {count})")));
-            }
-        };
+        let prefix = optional_key(&self.args)?;
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let prefix = if self.dir.is_some() { folder(prefix)? } else { prefix.to_owned() };

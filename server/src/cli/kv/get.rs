@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Pair, filled_folder, history, key, read};
+use super::{Pair, filled_folder, history, optional_key, read};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::format::{Format, print_json};
 use crate::cli::table;
@@ -47,14 +47,7 @@ pub(crate) struct Get {
 
 impl Get {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let key = match self.args.as_slice() {
-            [] => "",
-            [argument] => key(argument),
-            args => {
-                let count = args.len();
-                return Err(Failure::new(format!("Too many arguments (expected 1, got {count})")));
-            }
-        };
+        let key = optional_key(&self.args)?;
         if key.is_empty() && !self.keys && !self.recurse {
             return Err(Failure::new("Error! Missing KEY argument"));
         }

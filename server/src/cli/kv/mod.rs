@@ -69,6 +69,15 @@ struct Entry {
     value: String,
 }
 
+/// The key or prefix of a command that takes at most one. It is empty if there is none.
+fn optional_key(args: &[String]) -> Result<&str, Failure> {
+    match args {
+        [] => Ok(""),
+        [argument] => Ok(key(argument)),
+        _ => Err(format!("Too many arguments (expected 1, got {})", args.len()).into()),
+    }
+}
+
 /// Removes a leading slash, which users often write: `/web/port` means `web/port`.
 fn key(argument: &str) -> &str {
     argument.strip_prefix('/').unwrap_or(argument)

@@ -100,19 +100,6 @@ where
     }
 }
 
-/// Joins the members of a pool at `addrs`.
-///
-/// # Errors
-///
-/// There is no address, or no member has answered.
-pub async fn join(
-    agent: &AgentHandle,
-    pool: PoolKind,
-    addrs: Result<Vec<SocketAddr>, String>,
-) -> Result<(), String> {
-    join_target(agent, pool, Target::Source(Source::All), addrs).await.map_err(|it| it.to_string())
-}
-
 /// A part of `retry_join` does not show which cluster the agent is told to join. So these addresses are joined like stored
 /// ones, and the whole list follows. A success ends the start, like one of [`Source::Names`].
 async fn join_early(

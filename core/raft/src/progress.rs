@@ -231,9 +231,9 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
-    /// The number of appends without a response, and the bytes in them.
-    pub(crate) fn in_flight(&self) -> (usize, usize) {
-        (self.in_flight.len(), self.in_flight_bytes)
+    /// The number of appends without a response.
+    pub(crate) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
     }
 
     pub(crate) fn check_invariants(&self, last: Index) {

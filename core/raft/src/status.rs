@@ -25,8 +25,6 @@ pub struct PeerStatus {
     pub contact: Option<Instant>,
     /// Appends without a response.
     pub in_flight_count: usize,
-    /// Bytes of the entries in them.
-    pub in_flight_bytes: usize,
 }
 
 /// How a leader sends its log to a peer.
@@ -166,21 +164,17 @@ impl Node {
     /// The other members, as this leader sees them. Empty if this server does not lead.
     pub fn peers(&self) -> Vec<PeerStatus> {
         let RoleState::Leader(leader) = &self.role else { return Vec::new() };
-        let status = |(&id, progress): (&ServerId, &Progress)| {
-            let (in_flight_count, in_flight_bytes) = progress.in_flight();
-            PeerStatus {
-                id,
-                voter: self.configuration().is_voter(id),
-                state: match progress.state {
-                    State::Probe => PeerState::Probe,
-                    State::Replicate => PeerState::Replicate,
-                    State::Snapshot(_) => PeerState::Snapshot,
-                },
-                matched: progress.matched,
-                contact: progress.contact,
-                in_flight_count,
-                in_flight_bytes,
-            }
+        let status = |(&id, progress): (&ServerId, &Progress)| PeerStatus {
+            id,
+            voter: self.configuration().is_voter(id),
+            state: match progress.state {
+                State::Probe => PeerState::Probe,
+                State::Replicate => PeerState::Replicate,
+                State::Snapshot(_) => PeerState::Snapshot,
+            },
+            matched: progress.matched,
+            contact: progress.contact,
+            in_flight_count: progress.in_flight_count(),
         };
         leader.progress.iter().map(status).collect()
     }

@@ -92,11 +92,6 @@ impl Attempt {
         }
     }
 
-    /// The public id of the caller's token, if this agent has looked it up.
-    pub const fn accessor(&self) -> Option<Uuid> {
-        self.accessor
-    }
-
     /// Completes the response. Only a caller with a token learns that rows are hidden.
     pub fn finish(&self, response: &mut Response) {
         response.accessor = response.accessor.or(self.accessor);

@@ -105,8 +105,6 @@ type Failed = Tree<(Name, Name), LeaderTime>;
 /// The mass failure of one service.
 #[derive(Clone, Copy, Debug)]
 pub struct MassFailure<'a> {
-    /// The name of the service, in lower case.
-    pub service: &'a str,
     /// Whether clients still get the failed instances.
     pub keeps: bool,
     failed: &'a Failed,
@@ -331,11 +329,7 @@ impl<'a> Reader<'a> {
             return None;
         }
         let (service, _) = table.ongoing.get_key_value(&fold(service))?;
-        Some(MassFailure {
-            service,
-            keeps: table.settings?.keeps,
-            failed: table.failed.get(service)?,
-        })
+        Some(MassFailure { keeps: table.settings?.keeps, failed: table.failed.get(service)? })
     }
 }
 

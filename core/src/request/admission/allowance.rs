@@ -41,11 +41,6 @@ impl Allowance {
         Self { budget_max, len_max, shortfall: Cell::new(None), deadline: None }
     }
 
-    /// The length at which an evaluation stops.
-    pub const fn len_max(&self) -> usize {
-        self.len_max
-    }
-
     /// Whether the request has to wait for its [next claim](Self::next_claim). Its last evaluation is then of no use.
     pub const fn must_wait(&self) -> bool {
         self.shortfall.get().is_some()
@@ -56,7 +51,7 @@ impl Allowance {
         self.deadline.is_some()
     }
 
-    /// An evaluation has stopped at [`len_max`](Self::len_max).
+    /// An evaluation has stopped at the length that the allowance permits.
     pub fn on_too_long(&self, pretty: bool) {
         self.shortfall.set(Some(Shortfall::TooLong { pretty }));
     }

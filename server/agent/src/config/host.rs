@@ -19,8 +19,6 @@ pub struct Host {
     pub v4: BTreeSet<Ipv4Addr>,
     /// Their IPv6 addresses, with their interfaces.
     pub v6: Vec<(String, Ipv6Addr)>,
-    /// The directly connected networks: interface, network address and mask.
-    pub networks: Vec<(String, Ipv4Addr, Ipv4Addr)>,
     /// The addresses of all interfaces, in the order of the kernel.
     pub addresses: Vec<InterfaceAddress>,
     /// Whether the configuration may be meant for another machine. A missing address is then only a warning.
@@ -79,11 +77,7 @@ impl Host {
         let mut host = Self::default();
         for it in addresses.iter().filter(|it| it.flags.iter().any(|it| it == "up")) {
             match it.ip {
-                IpAddr::V4(ip) => {
-                    let mask = Ipv4Addr::from_bits(u32::MAX.unbounded_shl(32 - it.bits));
-                    host.v4.insert(ip);
-                    host.networks.push((it.name.clone(), ip & mask, mask));
-                }
+                IpAddr::V4(ip) => _ = host.v4.insert(ip),
                 IpAddr::V6(ip) => host.v6.push((it.name.clone(), ip)),
             }
         }
@@ -96,23 +90,9 @@ impl Host {
         self.v4.iter().copied().filter(is_private).collect()
     }
 
-    /// Returns the IPv4 addresses that are routed on the internet.
-    pub fn public_v4(&self) -> Vec<Ipv4Addr> {
-        let public = |it: &Ipv4Addr| !is_private(it) && !it.is_loopback() && !it.is_link_local();
-        self.v4.iter().copied().filter(public).collect()
-    }
-
     /// Returns the IPv6 addresses that are routed on the internet (`2000::/3`).
     pub fn public_v6(&self) -> Vec<Ipv6Addr> {
         self.v6.iter().map(|it| it.1).filter(|it| it.segments()[0] >> 13 == 1).collect()
-    }
-
-    /// Returns the addresses of one interface, IPv4 first.
-    pub fn interface(&self, name: &str) -> Vec<IpAddr> {
-        let mut found: Vec<_> =
-            self.addresses.iter().filter(|it| it.name == name).map(|it| it.ip).collect();
-        found.sort_by_key(IpAddr::is_ipv6);
-        found
     }
 }
 
@@ -145,5 +125,4 @@ fn the_kernel_tells_the_interfaces() {
         (loopback.bits, &loopback.flags[..]),
         (8, &["up", "loopback"].map(String::from)[..])
     );
-    assert_eq!(host.interface(&loopback.name)[0], loopback.ip);
 }

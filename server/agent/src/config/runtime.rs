@@ -410,10 +410,6 @@ pub struct Dns {
     pub service_ttl: BTreeMap<String, Duration>,
     /// Whether the additional section contains node metadata.
     pub enable_additional_node_meta_txt: bool,
-    /// Whether answers may come from the agent's cache.
-    pub use_cache: bool,
-    /// The maximum age of such an answer.
-    pub cache_max_age: Duration,
     /// The timers in the SOA record.
     pub soa: Soa,
 }
@@ -461,8 +457,6 @@ pub struct UnixSocket {
 pub struct Ui {
     /// Whether the web interface is served. True in development mode.
     pub enabled: bool,
-    /// A directory with assets that replace the built-in ones.
-    pub dir: Option<PathBuf>,
     /// The URL path of the web interface, which starts and ends with a slash.
     pub content_path: String,
     /// The template for the URL of a service's dashboard.

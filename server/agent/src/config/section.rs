@@ -259,8 +259,6 @@ impl Checker<'_> {
             service_ttl: self.settings.span_map("dns_config.service_ttl"),
             enable_additional_node_meta_txt: self
                 .flag("dns_config.enable_additional_node_meta_txt", true),
-            use_cache: self.flag("dns_config.use_cache", false),
-            cache_max_age: self.span("dns_config.cache_max_age", "0s"),
             soa,
         }
     }
@@ -322,10 +320,8 @@ impl Checker<'_> {
         {
             self.report(templates, format!("{templates} needs an http or https URL: {url:?}"));
         }
-        let dir = settings.some_text("ui_config.dir").or_else(|| settings.some_text("ui_dir"));
         Ui {
             enabled: settings.flag("ui_config.enabled").unwrap_or_else(|| self.flag("ui", false)),
-            dir: dir.map(PathBuf::from),
             content_path,
             dashboard_url,
         }

@@ -13,7 +13,6 @@ use tribune_core::config::{SEGMENT_META, Wan};
 use tribune_core::saved_cache::CacheScope;
 use tribune_core::start::CacheSource;
 use tribune_io::rpc::{Limits, Preamble, Rpc};
-use tribune_state::Autopilot;
 
 use super::files::OpenFiles;
 use crate::config::Config;
@@ -43,7 +42,7 @@ pub fn agent(
         revision: String::new(),
         build_date: "1970-01-01T00:00:01Z".to_owned(),
         bootstrap_expect: u64::from(config.bootstrap_expect),
-        autopilot: autopilot(config),
+        autopilot: config.autopilot.clone(),
         kv_replication: config.kv_replication.clone(),
         gossip: gossip(config),
         encryption: encryption.0,
@@ -55,18 +54,6 @@ pub fn agent(
         settle_max: SETTLE_MAX,
         tombstone_ttl: TOMBSTONE_TTL,
         started,
-    }
-}
-
-fn autopilot(config: &Config) -> Autopilot {
-    let settings = &config.autopilot;
-    Autopilot {
-        cleanup_dead_servers: settings.cleanup_dead_servers,
-        last_contact_threshold: settings.last_contact_threshold,
-        max_trailing_logs: settings.max_trailing_logs,
-        min_quorum: u64::from(settings.min_quorum),
-        server_stabilization_time: settings.server_stabilization_time,
-        ..Autopilot::default()
     }
 }
 
@@ -291,17 +278,8 @@ pub fn dns(config: &Config) -> dns::Config {
         locality: config.catalog.locality.clone(),
         node_ttl: seconds(settings.node_ttl),
         service_ttl: dns::ServiceTtl::new(ttl),
-        soa: dns::Soa {
-            refresh: settings.soa.refresh,
-            retry: settings.soa.retry,
-            expire: settings.soa.expire,
-            min_ttl: settings.soa.min_ttl,
-        },
-        recursors: dns::Recursors {
-            addrs: settings.recursors.clone(),
-            random: settings.recursors_random,
-            timeout: settings.recursor_timeout,
-        },
+        soa: settings.soa,
+        recursors: settings.recursors.clone(),
         ..defaults
     }
 }

@@ -46,8 +46,8 @@ pub use host::{Host, InterfaceAddress};
 pub use key::{Kind, has_effect, kind_of};
 pub(crate) use runtime::BackupCommand;
 pub use runtime::{
-    Autopilot, Check, Config, Definition, Dns, Encrypt, Gossip, Http, Join, JoinSource, Leave,
-    Limits, Listen, Log, Ports, Raft, Soa, Ui, UnixSocket, Unsupported,
+    Check, Config, Definition, Dns, Encrypt, Gossip, Http, Join, JoinSource, Leave, Limits, Listen,
+    Log, Ports, Raft, Ui, UnixSocket, Unsupported,
 };
 pub(crate) use source::WatchedFiles;
 pub use source::{BuildError, Problem, Sources};

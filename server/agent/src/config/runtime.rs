@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{LogLevel, Telemetry};
+use tribune_api::dns::{Recursors, Soa};
 use tribune_base::id::NodeId;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
@@ -19,8 +20,8 @@ use tribune_io::gossip::Key;
 use tribune_io::rpc::GossipNetworks;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
-use tribune_state::Format;
 use tribune_state::kv_history::Rule;
+use tribune_state::{Autopilot, Format};
 
 use super::schema::Setting;
 use super::tls::Tls;
@@ -310,21 +311,6 @@ pub struct Raft {
     pub scrub_interval: Duration,
 }
 
-/// The initial autopilot settings of a cluster that has none yet.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Autopilot {
-    /// Whether a dead server is removed when a new one replaces it.
-    pub cleanup_dead_servers: bool,
-    /// A server is unhealthy if its last contact with the leader is older than this.
-    pub last_contact_threshold: Duration,
-    /// A server is unhealthy if it is more than this many log entries behind.
-    pub max_trailing_logs: u64,
-    /// Autopilot removes no dead server if fewer voters than this would be left.
-    pub min_quorum: u32,
-    /// How long a new server must be healthy before it becomes a voter.
-    pub server_stabilization_time: Duration,
-}
-
 /// Gossip settings of one pool. `None` means the default of the pool.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Gossip {
@@ -384,11 +370,7 @@ pub struct Dns {
     /// A second domain with the same content.
     pub alt_domain: Option<String>,
     /// The servers that answer queries for other domains.
-    pub recursors: Vec<SocketAddr>,
-    /// Whether recursors are tried in a random order.
-    pub recursors_random: bool,
-    /// The timeout for one recursor.
-    pub recursor_timeout: Duration,
+    pub recursors: Recursors,
     /// Whether any server may answer, even one that lags behind the leader.
     pub allow_stale: bool,
     /// How stale such an answer may be.
@@ -412,16 +394,6 @@ pub struct Dns {
     pub enable_additional_node_meta_txt: bool,
     /// The timers in the SOA record.
     pub soa: Soa,
-}
-
-/// The timers in an SOA record, in seconds (RFC 1035, section 3.3.13).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[allow(missing_docs)] // The fields are those of the RFC.
-pub struct Soa {
-    pub refresh: u32,
-    pub retry: u32,
-    pub expire: u32,
-    pub min_ttl: u32,
 }
 
 /// Settings of the HTTP server.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
+use tribune_api::dns::{Recursors, Soa};
 use tribune_base::hcl::one_block;
 use tribune_base::secret::Secret;
 use tribune_cloud::join::Provider;
@@ -14,14 +15,13 @@ use tribune_io::backup::file::Schedule;
 use tribune_io::disk::wal;
 use tribune_io::edge::http::Timeouts;
 use tribune_io::rpc::GossipNetworks;
-use tribune_state::Format;
 use tribune_state::history::HEALTH_MAX;
+use tribune_state::{Autopilot, Format};
 
 use super::address;
 use super::check::Checker;
 use super::runtime::{
-    Autopilot, BackupCommand, Dns, Gossip, Http, Join, JoinSource, Limits, Raft, Soa, Ui,
-    UnixSocket,
+    BackupCommand, Dns, Gossip, Http, Join, JoinSource, Limits, Raft, Ui, UnixSocket,
 };
 
 impl Checker<'_> {
@@ -128,8 +128,9 @@ impl Checker<'_> {
             cleanup_dead_servers: self.flag("autopilot.cleanup_dead_servers", true),
             last_contact_threshold: self.span("autopilot.last_contact_threshold", "200ms"),
             max_trailing_logs: self.count("autopilot.max_trailing_logs", 250),
-            min_quorum: self.small("autopilot.min_quorum").unwrap_or(0),
+            min_quorum: self.small("autopilot.min_quorum").map_or(0, u64::from),
             server_stabilization_time: self.span("autopilot.server_stabilization_time", "10s"),
+            ..Autopilot::default()
         }
     }
 
@@ -236,8 +237,8 @@ impl Checker<'_> {
             expire: soa("expire", 86_400),
             min_ttl: soa("min_ttl", 0),
         };
-        let recursors_random = self.recursors_random();
-        let recursor_timeout = match self.span("dns_config.recursor_timeout", "2s") {
+        let random = self.recursors_random();
+        let timeout = match self.span("dns_config.recursor_timeout", "2s") {
             // Zero means the default, because no recursor can answer in that time.
             Duration::ZERO => Duration::from_secs(2),
             timeout => timeout,
@@ -245,9 +246,7 @@ impl Checker<'_> {
         Dns {
             alt_domain: alt_domain.filter(|it| *it != domain),
             domain,
-            recursors: self.recursors(),
-            recursors_random,
-            recursor_timeout,
+            recursors: Recursors { addrs: self.recursors(), random, timeout },
             allow_stale: self.flag("dns_config.allow_stale", true),
             max_stale: self.span("dns_config.max_stale", "87600h"),
             a_record_limit: self.answers("dns_config.a_record_limit", 0),

@@ -2,9 +2,6 @@
 
 use tribune_sim::{accidents, depth};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 #[test]
 fn no_pair_of_accidents_breaks_an_invariant() {
     let seeds = depth::seeds(2_000);

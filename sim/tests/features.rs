@@ -5,9 +5,6 @@ use std::fs;
 use tribune_sim::accidents::features;
 use tribune_sim::depth;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 #[test]
 fn no_procedure_changes_the_answers_of_any_feature() {
     let transcripts = transcripts();

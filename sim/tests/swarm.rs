@@ -10,9 +10,6 @@ use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::{Swarm, processors};
 use tribune_sim::world;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 #[test]
 fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
     let seeds = depth::seeds(3_000);

@@ -7,7 +7,7 @@ use tribune_sim::depth;
 use tribune_sim::turmoil::cluster::{SCENARIOS, Scenario};
 use tribune_sim::turmoil::disk::Disk;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 fn acknowledged_writes_survive_a_partition() {

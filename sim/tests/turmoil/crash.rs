@@ -5,7 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use tribune_sim::turmoil::disk::Disk;
 use tribune_sim::turmoil::scenario;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]

@@ -2,7 +2,7 @@
 
 use tribune_sim::turmoil::datacenter;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use tribune_sim::scenario::{self, Report, Scenario, Timeline, WorstCase, shrink};
 use tribune_sim::turmoil::tap::Tap;
 
-use crate::for_each_seed;
+use super::for_each_seed;
 
 const SMALL: &str = r#"
 datacenter "dc1" { servers = 1, agents = 2 }

@@ -2,7 +2,7 @@
 
 use tribune_sim::turmoil::impatient;
 
-use crate::for_each_seed;
+use super::for_each_seed;
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -16,5 +16,5 @@ fn an_abandoned_write_is_stored_but_overwrites_no_later_one() {
 fn the_planted_bugs_of_abandoned_writes_are_caught() {
     use tribune_base::bug::Bug;
     let bugs = [(Bug::X05, "KV-5"), (Bug::X06, "KV-6"), (Bug::X07, "KV-5")];
-    crate::assert_caught("tests/seeds/impatient.txt", impatient::run, &bugs);
+    super::assert_caught("tests/seeds/impatient.txt", impatient::run, &bugs);
 }

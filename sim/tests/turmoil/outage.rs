@@ -2,7 +2,7 @@
 
 use tribune_sim::turmoil::outage;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -29,7 +29,7 @@ fn it_does_so_with_tls_and_equal_seeds_give_equal_runs_there_too() {
 fn the_planted_bugs_that_lose_known_names_are_caught() {
     use tribune_base::bug::Bug;
 
-    crate::assert_caught(
+    super::assert_caught(
         "tests/seeds/outage.txt",
         outage::run,
         &[

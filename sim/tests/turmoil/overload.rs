@@ -2,7 +2,7 @@
 
 use tribune_sim::turmoil::overload;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -22,7 +22,7 @@ fn equal_seeds_give_equal_runs() {
 fn the_planted_bugs_of_admission_control_are_caught() {
     use tribune_base::bug::Bug;
 
-    crate::assert_caught(
+    super::assert_caught(
         "tests/seeds/overload.txt",
         overload::run,
         &[(Bug::O01, "AD-1"), (Bug::O02, "AD-2"), (Bug::O03, "AD-3"), (Bug::O04, "AD-4")],

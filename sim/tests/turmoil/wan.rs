@@ -4,7 +4,7 @@ use tribune_sim::depth;
 use tribune_sim::turmoil::tap::Tap;
 use tribune_sim::turmoil::wan::{Run, Size, WAN_SCENARIOS, WanScenario};
 
-use crate::for_each_seed;
+use super::for_each_seed;
 
 const SMALL: Size = Size { servers: 3, agents: 1 };
 

@@ -2,7 +2,7 @@
 
 use tribune_sim::turmoil::xds;
 
-use crate::{assert_repeats, for_each_seed};
+use super::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
@@ -22,7 +22,7 @@ fn equal_seeds_give_equal_runs() {
 fn the_planted_bugs_that_keep_old_endpoints_are_caught() {
     use tribune_base::bug::Bug;
 
-    crate::assert_caught(
+    super::assert_caught(
         "tests/seeds/xds.txt",
         xds::run,
         &[(Bug::P01, "XD-2"), (Bug::P03, "XD-4")],

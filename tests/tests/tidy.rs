@@ -103,6 +103,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "thiserror",
             "tokio",
             "tokio-rustls",
+            "tokio-util",
             "tracing",
             "url",
             "x509-parser",

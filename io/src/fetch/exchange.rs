@@ -67,7 +67,7 @@ pub(super) async fn start(
         connector.connect_for(&target, tls, protocols).await?.0
     };
     let is_http2 =
-        matches!(&stream, Stream::Tls(it) if it.get_ref().1.alpn_protocol() == Some(b"h2"));
+        matches!(&stream, Stream::Right(it) if it.get_ref().1.alpn_protocol() == Some(b"h2"));
     let (mut request, mut tasks) = (head(hop)?, JoinSet::new());
     let (head, source) = if is_http2 {
         let (sender, connection) = h2::client::handshake(stream).await?;

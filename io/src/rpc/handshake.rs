@@ -74,7 +74,7 @@ impl Rpc {
         let mut stream = if uses_tls {
             policy.on_edge(async move { tls.connect(stream).await }).await?
         } else {
-            Stream::Plain(stream)
+            Stream::Left(stream)
         };
         let ours = self.send_preamble(policy, &mut stream, cross_datacenter, false).await?;
         let mut incoming = BytesMut::new();
@@ -112,7 +112,7 @@ impl Rpc {
                 stream.write_all(&TLS_ALERT).await?;
                 return Err(HandshakeRefusal::Plain.into());
             }
-            Some(_) => Stream::Plain(stream),
+            Some(_) => Stream::Left(stream),
             None => return Err(HandshakeError::Io(io::ErrorKind::UnexpectedEof.into())),
         };
         let theirs = Preamble::read(&mut stream, &mut incoming).await?;
@@ -177,7 +177,7 @@ impl Policy {
             Err(HandshakeRefusal::Cluster { .. }) => Kinship::Stranger,
             result => result.map(|_| Kinship::Own)?,
         };
-        let presented = stream.presented()?;
+        let presented = Presented::of(&stream)?;
         let claim = (theirs.server, &*theirs.datacenter);
         let peer = self.tls.peer(presented.as_ref(), claim, &ours.datacenter);
         let peer = peer.map_err(HandshakeRefusal::from)?;

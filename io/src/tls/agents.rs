@@ -111,7 +111,7 @@ impl AgentTls {
             start.client_hello().alpn().into_iter().flatten().any(|it| it == enroll::PROTOCOL);
         let config = Arc::clone(if enrolls { enrollment } else { calls });
         let stream = paced(&HANDSHAKES, async { start.into_stream(config).await }).await?;
-        Ok((Stream::Tls(Box::new(stream.into())), enrolls))
+        Ok((Stream::Right(Box::new(stream.into())), enrolls))
     }
 
     /// What a peer has proven that claims an id and a datacenter. `own` is the datacenter of this agent.
@@ -150,16 +150,16 @@ impl AgentTls {
     }
 }
 
-impl<S> Stream<S> {
+impl Presented {
     /// The certificates that the handshake has just verified.
-    pub(crate) fn presented(&self) -> io::Result<Option<Presented>> {
-        let Self::Tls(stream) = self else { return Ok(None) };
+    pub(crate) fn of<S>(stream: &Stream<S>) -> io::Result<Option<Self>> {
+        let Stream::Right(stream) = stream else { return Ok(None) };
         let Some(chain @ [leaf, ..]) = stream.get_ref().1.peer_certificates() else {
             return Ok(None);
         };
         let malformed = rustls::Error::from(rustls::CertificateError::BadEncoding);
         let certificate = Certificate::parse(leaf).ok_or_else(|| io::Error::other(malformed))?;
-        Ok(Some(Presented { certificate, chain: chain.to_vec(), verified_at: UnixTime::now() }))
+        Ok(Some(Self { certificate, chain: chain.to_vec(), verified_at: UnixTime::now() }))
     }
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn connect<S: net::Stream>(
     stream: S,
 ) -> io::Result<Stream<S>> {
     let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
-    Ok(Stream::Tls(Box::new(TlsConnector::from(config).connect(name, stream).await?.into())))
+    Ok(Stream::Right(Box::new(TlsConnector::from(config).connect(name, stream).await?.into())))
 }
 
 /// Runs a handshake when one of the `turns` is free, so that a flood of them leaves time for other tasks. A

@@ -19,7 +19,7 @@ pub use tribune_core::background::enroll::{EnrollError, Grant, Proof, Request};
 use tribune_state::trust::KeyId;
 
 use super::trust::Trust;
-use super::{Material, Stream, agents, dial};
+use super::{Material, Presented, Stream, agents, dial};
 use crate::frame;
 use crate::{clock, entropy, net};
 
@@ -79,7 +79,7 @@ pub async fn send(
         let connect = async { agents::connect(config, net::open(server).await?).await };
         let mut stream = timeout(CONNECT_MAX, connect).await??;
         let datacenter = &*request.node.datacenter;
-        let presented = stream.presented()?;
+        let presented = Presented::of(&stream)?;
         if !presented
             .is_some_and(|it| it.certificate.server_datacenters(domain).contains(&datacenter))
         {
@@ -100,7 +100,7 @@ pub(crate) async fn serve<S: net::Stream>(
     enrollments: Option<&Enrollments>,
     request_max: Duration,
 ) -> io::Result<()> {
-    let certificate = stream.presented()?.map(|it| it.certificate);
+    let certificate = Presented::of(&stream)?.map(|it| it.certificate);
     let request: Request = timeout(request_max, read(&mut stream, REQUEST_LEN_MAX)).await??;
     let is_too_old = certificate
         .as_ref()

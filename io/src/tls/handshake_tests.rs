@@ -152,7 +152,7 @@ async fn connect(addr: SocketAddr, client: &Arc<ClientConfig>) -> Result<Handsha
         _ = stream.write_all(&Preamble::new(ServerId(1), "dc1").encode()).await;
         stream.read_u8().await?;
         assert!(!stream.get_ref().1.is_early_data_accepted());
-        io::Result::Ok(stream.get_ref().1.handshake_kind().unwrap())
+        std::io::Result::Ok(stream.get_ref().1.handshake_kind().unwrap())
     };
     exchange.await.map_err(|it| it.to_string())
 }

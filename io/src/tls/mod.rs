@@ -16,15 +16,12 @@ mod settings;
 mod trust;
 mod verify;
 
-use std::io::{self, IoSlice};
-use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll};
 
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_util::either::Either;
 use tribune_local::definition::Tls;
 
 use crate::net::Peer;
@@ -48,13 +45,8 @@ pub struct Connector {
     pub(crate) uses_proxy: bool,
 }
 
-/// A connection.
-#[derive(Debug)]
-#[allow(missing_docs)] // The names explain the variants.
-pub enum Stream<S = TcpStream> {
-    Plain(S),
-    Tls(Box<TlsStream<S>>),
-}
+/// A connection: `Left` is plain, and `Right` has TLS.
+pub type Stream<S = TcpStream> = Either<S, Box<TlsStream<S>>>;
 
 impl Connector {
     /// Returns a connector with the authorities and the certificate in `files`.
@@ -106,7 +98,7 @@ impl Connector {
         tls: Option<&Tls>,
         protocols: Vec<Vec<u8>>,
     ) -> Result<Stream, ConnectError> {
-        let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
+        let Some(tls) = tls else { return Ok(Stream::Left(stream)) };
         let host = match tls.server_name.as_str() {
             "" => dial::host(address),
             name => name,
@@ -118,71 +110,13 @@ impl Connector {
         let connector = TlsConnector::from(Arc::clone(config));
         let handshake = connector.with_alpn(protocols).connect(name, stream).await;
         let stream = handshake.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
-        Ok(Stream::Tls(Box::new(stream.into())))
+        Ok(Stream::Right(Box::new(stream.into())))
     }
 }
 
 /// The configurations with the system's certificate authorities, which are read for the first TLS
 /// connection.
 static SYSTEM: LazyLock<Arc<Configs>> = LazyLock::new(|| Arc::new(Configs::system()));
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
-        }
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(stream) => stream.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
-    }
-}
 
 #[cfg(test)]
 pub(crate) mod handshake_tests;

@@ -15,13 +15,13 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tribune_base::time::Duration;
 use tribune_local::container::engine::{Event, Inspection, Listed, Report, Request};
 
+use crate::net::Stream;
 use crate::tls;
 
 /// An engine of containers. Clones share their state.
@@ -181,10 +181,6 @@ impl Engine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Returns the body of a successful response, or else the engine's message.
 pub(crate) async fn accepted(response: Response<Incoming>) -> Result<Incoming, String> {

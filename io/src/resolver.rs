@@ -14,13 +14,14 @@ mod hosts;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use self::hosts::Hosts;
+use crate::admission::lock;
 use crate::memory;
 use crate::semaphore::{KeyedSemaphore, acquire};
 
@@ -221,10 +222,6 @@ impl ThreadLimit {
         let domain = host.split_once('.').map_or("", |it| it.1);
         [self.domains.acquire(domain).await, acquire(&self.threads).await]
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The C library waits at least a second for a name server.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, PipeWriter};
+use std::mem::DropGuard;
 use std::os::fd::OwnedFd;
 use std::process::{ExitStatus, Output, Stdio};
 use std::thread;
@@ -43,7 +44,7 @@ pub async fn run(
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     command.process_group(0);
     let began = time::Instant::now();
-    let starting = spawn_with(command, |child| (Group(child.id()), child));
+    let starting = spawn_with(command, |child| (DropGuard::new(child.id(), kill_group), child));
     let Ok(started) = time::timeout(timeout, starting).await else {
         return Ok((None, "the program has not started: its file system may hang".to_owned()));
     };
@@ -51,7 +52,8 @@ pub async fn run(
     let left = timeout.saturating_sub(began.elapsed());
     let status = time::timeout(left, tail.follow(&mut child, reader)).await.ok().transpose()?;
     if status.is_some() {
-        group.disarm();
+        // Its leader has ended, so another process may soon have the same id.
+        DropGuard::dismiss(group);
     } else {
         drop(group);
         // Wait for the killed program, so that it does not remain as a zombie process.
@@ -99,22 +101,10 @@ async fn spawn_with<T: Send + 'static>(
     started.await.map_err(io::Error::other)?
 }
 
-/// A process group. Dropping it kills all its processes, unless it was disarmed.
-struct Group(Option<u32>);
-
-impl Group {
-    /// Does not kill the group. Its leader has ended, so another process may soon have the same id.
-    fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(id) = self.0.and_then(|it| Pid::from_raw(it.cast_signed())) {
-            // The group may have ended already.
-            _ = kill_process_group(id, Signal::KILL);
-        }
+fn kill_group(leader: Option<u32>) {
+    if let Some(id) = leader.and_then(|it| Pid::from_raw(it.cast_signed())) {
+        // The group may have ended already.
+        _ = kill_process_group(id, Signal::KILL);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runs the [`Budget`]. Its reservations end when they are dropped.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, io, thread};
@@ -45,9 +46,6 @@ pub(crate) struct Reservation {
     purpose: Purpose,
     len: usize,
 }
-
-/// A claim in its queue.
-struct Waiting<'a>(&'a MemoryBudget, Ticket);
 
 /// The body of an answer while it is counted.
 struct Held(Bytes, MemoryBudget);
@@ -163,15 +161,21 @@ impl MemoryBudget {
 
     async fn wait_for(&self, claim: Claim, limit: Duration) -> Result<Reservation, Error> {
         let (sender, mut decided) = oneshot::channel();
-        let waiting = self.step(|state| {
+        let ticket = self.step(|state| {
             let ticket = state.machine.enqueue(claim);
             state.waiters.insert(ticket, sender);
-            Waiting(self, ticket)
+            ticket
+        });
+        let _waiting = DropGuard::new(ticket, |ticket| {
+            self.step(|state| {
+                state.machine.cancel(ticket);
+                state.waiters.remove(&ticket);
+            });
         });
         let decision = match timeout(limit, &mut decided).await {
             Ok(decision) => decision,
             Err(_) => {
-                self.step(|it| it.machine.expire(self.now(), waiting.1, can_allocate));
+                self.step(|it| it.machine.expire(self.now(), ticket, can_allocate));
                 decided.await
             }
         };
@@ -332,15 +336,6 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.resize(0);
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.step(|state| {
-            state.machine.cancel(self.1);
-            state.waiters.remove(&self.1);
-        });
     }
 }
 

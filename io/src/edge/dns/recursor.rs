@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::mem::DropGuard;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -53,13 +54,6 @@ type Origin = (Transport, IpAddr, u16);
 
 /// The transport of a question, and its packet without the id.
 type Question = (Transport, Vec<u8>);
-
-/// A question in progress. Dropping it removes its socket from [`Recursion::origins`].
-#[derive(Debug)]
-struct InProgress<'a> {
-    recursion: &'a Recursion,
-    origin: Origin,
-}
 
 /// Returns the final response to `question`. `response` is the one from the catalog. A response of a recursor
 /// may replace it or add records to it.
@@ -327,11 +321,15 @@ impl Recursion {
         is_answer.then_some(response).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Records the socket of a question that is about to be sent.
-    fn track(&self, transport: Transport, from: SocketAddr) -> InProgress<'_> {
+    /// Records the socket of a question that is about to be sent, until the result is dropped.
+    fn track(&self, transport: Transport, from: SocketAddr) -> impl Send {
         let origin = origin(transport, from);
         self.origins().push(origin);
-        InProgress { recursion: self, origin }
+        DropGuard::new(origin, |origin| {
+            let mut origins = self.origins();
+            let position = origins.iter().position(|it| *it == origin);
+            origins.swap_remove(position.expect("a question in progress has an origin"));
+        })
     }
 
     /// Returns whether this agent has sent the question itself.
@@ -350,14 +348,6 @@ impl Recursion {
             failures.pop_front();
         }
         failures
-    }
-}
-
-impl Drop for InProgress<'_> {
-    fn drop(&mut self) {
-        let mut origins = self.recursion.origins();
-        let position = origins.iter().position(|it| *it == self.origin);
-        origins.swap_remove(position.expect("a question in progress has an origin"));
     }
 }
 

@@ -1,8 +1,15 @@
 //! Encodes DNS messages (RFC 1035, section 4) with compressed names (section 4.1.4).
 //!
-//! The encoder of `hickory_proto` takes several microseconds for an answer, mostly to allocate names, and it
-//! stops compressing after some dozens of names. This encoder supports only the types of records that Tribune
-//! sends. The tests decode its output with `hickory_proto`.
+//! It supports only the types of records that Tribune sends, and is faster and denser than the encoder of
+//! `hickory_proto` 0.26, which stops compressing after 120 names. Each SRV record here has an additional A record:
+//!
+//! | | This encoder | `hickory_proto` |
+//! | --- | --- | --- |
+//! | 1 and 3 A records | 0.12 and 0.15 µs | 0.6 and 1.0 µs |
+//! | 3 and 100 SRV records | 0.6 and 20 µs | 4.5 and 123 µs |
+//! | A and SRV records in 65,535 bytes | 4,093 and 973 | 1,989 and 650 |
+//!
+//! Both fit equally many into 512 and 1,232 bytes. The tests decode the output with `hickory_proto`.
 
 use hickory_proto::op::Query;
 use tribune_api::dns::{Owner, Record, RecordData};

@@ -1,7 +1,6 @@
 //! User events: each member gets each event once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_base::bug;
@@ -9,7 +8,7 @@ use tribune_base::time::Instant;
 
 use crate::lamport::{Clock, LTime};
 use crate::message::{Event, Message, Text};
-use crate::output::{EventError, Output, UserEvent};
+use crate::output::{EventError, Output};
 use crate::pool::Pool;
 use crate::push_pull::event_hash;
 
@@ -106,12 +105,7 @@ impl Pool {
             return;
         }
         self.rebroadcast(None, received, || Message::Event(event.clone()));
-        self.outputs.push_back(Output::Event(UserEvent {
-            ltime: event.ltime,
-            name: Arc::from(&*event.name),
-            payload: event.payload.clone(),
-            coalesce: event.coalesce,
-        }));
+        self.outputs.push_back(Output::Event(event.clone()));
     }
 }
 

@@ -258,7 +258,6 @@ impl Pool {
             | Purpose::Push
             | Purpose::Expects { .. } => self.config.exchange_timeout,
         };
-        self.counters.exchanges_begun += 1;
         self.counters.exchange_bytes_sent += request.len() as u64;
         self.outputs.push_back(Output::Exchange { id, to, request, timeout });
         true

@@ -92,7 +92,7 @@ pub use member::{Identity, Member, Status, Tags};
 pub use member_table::MemberTable;
 pub use output::{
     Change, Counters, EventError, ExchangeId, JoinError, MemberEvent, Output, Query, QueryId,
-    Refusal, UserEvent,
+    Refusal,
 };
 pub use pool::Pool;
 pub use query::QueryOptions;

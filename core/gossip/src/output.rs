@@ -11,6 +11,7 @@ use tribune_base::time::{Duration, Instant};
 use crate::codec;
 use crate::lamport::LTime;
 use crate::member::Member;
+use crate::message::Event;
 
 /// An action for the caller, or an event.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +44,7 @@ pub enum Output {
     Member(MemberEvent),
 
     /// A member has fired an event. It may be this one.
-    Event(UserEvent),
+    Event(Event),
 
     /// The member `name` at the address `other` does not belong to this pool, or uses the name or id of
     /// another member. Report it to the operator.
@@ -85,19 +86,6 @@ pub enum Change {
     Update,
     /// The member was dead for long and is forgotten.
     Reap,
-}
-
-/// An event that a user has sent to all members.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct UserEvent {
-    /// The Lamport time at which it was fired.
-    pub ltime: LTime,
-    /// The name of the event.
-    pub name: Arc<str>,
-    /// Data for the receivers.
-    pub payload: Bytes,
-    /// Whether a receiver may ignore all events of this name except the last.
-    pub coalesce: bool,
 }
 
 /// A query of a member.
@@ -240,22 +228,14 @@ pub struct Counters {
     pub packets_sent: u64,
     /// Bytes in them.
     pub bytes_sent: u64,
-    /// Packets received.
-    pub packets_received: u64,
     /// Malformed packets and messages.
     pub malformed: u64,
     /// Packets of other pools.
     pub other_pools: u64,
     /// Packets with an unsupported version.
     pub versions: u64,
-    /// Members that were refused.
-    pub refused: u64,
-    /// Exchanges begun.
-    pub exchanges_begun: u64,
     /// Bytes of requests and responses sent over streams.
     pub exchange_bytes_sent: u64,
-    /// Push/pulls of other members with differing digests.
-    pub exchanges_differed: u64,
     /// Probes begun.
     pub probes: u64,
     /// Probes whose direct ping timed out.
@@ -266,8 +246,6 @@ pub struct Counters {
     pub stalls: u64,
     /// Members suspected.
     pub suspected: u64,
-    /// Members declared dead after a suspicion.
-    pub declared_failed: u64,
     /// How often this member refuted a suspicion.
     pub refuted: u64,
 }

@@ -166,7 +166,6 @@ impl Pool {
         if self.leaving == Leaving::Done {
             return;
         }
-        self.counters.packets_received += 1;
         let pool = if bug!(G12) { None } else { Some(&*self.config.pool) };
         let mut messages = match codec::open(packet, pool) {
             Ok(messages) => messages,
@@ -445,7 +444,6 @@ impl Pool {
 
     /// Reports a member that does not belong to this pool, but at most once per [`CONFLICT_INTERVAL`].
     pub(crate) fn report_conflict(&mut self, name: Arc<str>, other: SocketAddr, reason: Refusal) {
-        self.counters.refused += 1;
         let now = self.now;
         self.conflicts.retain(|_, at| now.since(*at) < CONFLICT_INTERVAL);
         let key = (name.clone(), other);

@@ -77,7 +77,6 @@ impl Pool {
         let differing = differing(self.members.digests(), &sync.digests);
         let mut entries = self.entries_in(&differing, |_| true);
         self.add_previous_entry(&sync.me, &mut entries);
-        self.counters.exchanges_differed += u64::from(!entries.is_empty());
         // A joining member ignores events from before, unless it is configured to replay them.
         let ignored = sync.join && !self.config.replay_events;
         let events =

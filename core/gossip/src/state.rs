@@ -328,7 +328,6 @@ impl Pool {
             }
             let Member { name, incarnation, .. } = &self.members.get(slot).member;
             let (name, incarnation, me) = (name.clone(), *incarnation, self.name.clone());
-            self.counters.declared_failed += 1;
             // If the suspicion is its own, this member may have been isolated until now, and the suspected one has had
             // no time to refute. So only members that have heard of another one's probe spread the failure.
             let (suspicion, own) = (&self.suspicions[&slot], fnv1a(me.as_bytes()));

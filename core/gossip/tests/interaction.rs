@@ -14,9 +14,8 @@ use bytes::Bytes;
 use tribune_base::duration;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{
-    Config, ExchangeId, Identity, MemberEvent, Output, Pool, QueryOptions, Tags, UserEvent,
-};
+use tribune_gossip::message::Event;
+use tribune_gossip::{Config, ExchangeId, Identity, MemberEvent, Output, Pool, QueryOptions, Tags};
 
 #[test]
 fn transcripts() {
@@ -227,8 +226,8 @@ impl World {
                 member.name, member.status, member.incarnation
             )
             .unwrap(),
-            Output::Event(UserEvent { ltime, name, payload, .. }) => {
-                writeln!(out, "{at} event {name} {payload:?} at {ltime}").unwrap();
+            Output::Event(Event { ltime, name, payload, .. }) => {
+                writeln!(out, "{at} event {} {payload:?} at {ltime}", &*name).unwrap();
             }
             Output::Joined { addr, result } => {
                 let result = result.map_err(|it| it.to_string());

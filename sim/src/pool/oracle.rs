@@ -180,10 +180,10 @@ impl Oracle {
         match output {
             Output::Member(event) => self.observe_member(by, hosts, event, now),
             Output::Event(event) => {
-                let key = (event.ltime, event.name.clone(), event.payload.clone());
+                let key = (event.ltime, (*event.name).into(), event.payload.clone());
                 let again = self.events.entry(key).or_default().insert(by, now).is_some();
                 if again {
-                    let text = format!("member {by} received the event {} twice", event.name);
+                    let text = format!("member {by} received the event {} twice", &*event.name);
                     self.violate("GO-8", now, text);
                 }
             }

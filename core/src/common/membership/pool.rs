@@ -18,7 +18,7 @@ use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{
     EventError, ExchangeId, Identity, JoinError, Member, MemberEvent, Output as PoolOutput, Pool,
-    Query, Sighting, Status, UserEvent,
+    Query, Sighting, Status, message,
 };
 use tribune_state::Snapshot;
 
@@ -64,7 +64,7 @@ pub(crate) enum PoolEvent {
     /// The pool has refused the agent at this address, which claims the name of a member.
     Namesake(Arc<str>, SocketAddr),
     /// A member has sent a user event.
-    User(UserEvent),
+    User(message::Event),
     /// All addresses of a client's request to join have been tried.
     Joined(RequestId, JoinOutcome),
     /// The members have answered a request about the keyring.

@@ -29,7 +29,7 @@ impl UserEvents {
     pub(crate) fn on_event(
         &mut self,
         cx: &mut Cx,
-        event: &gossip::UserEvent,
+        event: &gossip::message::Event,
         local: &LocalServices,
     ) {
         if &*event.name != EVENT {

@@ -233,8 +233,6 @@ impl Config {
             revision: self.revision.clone(),
             build_date: self.build_date.clone(),
             server: self.server,
-            address: self.ip(),
-            tagged_addresses: self.agent.tagged_addresses.clone(),
             meta: self.agent.meta.clone(),
             members: Vec::new(),
             members_wan: Vec::new(),

@@ -323,8 +323,6 @@ fn facts(id: NodeId) -> NodeFacts {
         revision: "abc".into(),
         build_date: "2026-01-02T03:04:05Z".into(),
         server: true,
-        address,
-        tagged_addresses: pairs(&[("lan", "127.0.0.1")]),
         meta: pairs(&[("consul-network-segment", "")]),
         members: vec![member("n1", 8301), member("n2", 9301)],
         members_wan: vec![member("n1.dc1", 8302)],

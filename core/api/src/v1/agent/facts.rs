@@ -27,10 +27,6 @@ pub struct NodeFacts {
     pub build_date: String,
     /// Whether the agent is a server.
     pub server: bool,
-    /// The address for the agents of this datacenter.
-    pub address: IpAddr,
-    /// Further addresses by their purpose: `lan`, `wan`, `lan_ipv4`, ...
-    pub tagged_addresses: BTreeMap<String, String>,
     /// The metadata of the node.
     pub meta: BTreeMap<String, String>,
     /// The agents of this datacenter, by name, including this one.

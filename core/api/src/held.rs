@@ -1,8 +1,7 @@
 //! Long answers that a server holds for another agent, which fetches them piece by piece.
 //!
 //! The agent of the client [offers](offer_for) to fetch pieces. The response to a long list then has only its first
-//! piece, and [`next`](crate::http::Response::next) has the parameters of the second one. Earlier releases neither
-//! make the offer nor notice it, so lists from and to them travel whole.
+//! piece, and [`next`](crate::http::Response::next) has the parameters of the second one.
 //!
 //! The request for a piece has the form of that for a piece of a [backup](crate::snapshot), because servers of all
 //! releases pass those on to the server that they name. The unpredictable id of the list is the only permission that

@@ -124,7 +124,6 @@ impl Node {
             && repair.term == term
             && repair.target.is_none()
         {
-            // A leader of an earlier release answers with its commit index.
             self.send(leader, Message::ReadIndex { term, batch: repair.batch, leased: true });
         }
     }

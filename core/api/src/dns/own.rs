@@ -126,7 +126,7 @@ impl OwnRecords {
         Self::of(response).iter().any(|it| it.is_outdated)
     }
 
-    /// The header with which a server sends these. Earlier releases ignore it.
+    /// The header with which a server sends these.
     pub fn header(&self) -> (&'static str, String) {
         (OWN_RECORDS, serde_json::to_string(self).expect("texts and numbers are JSON"))
     }

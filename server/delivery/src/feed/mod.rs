@@ -385,7 +385,6 @@ async fn listen(api: ApiClient, stream: Stream, uses: Uses, shared: Rc<Shared>, 
         Stream::Key(key) => (format!("kv/{key}"), vec![("exact", "")]),
         Stream::Prefix(prefix) => (format!("kv/{prefix}"), Vec::new()),
         Stream::Health(names) if let [name] = &names[..] => (format!("health/{name}"), Vec::new()),
-        // Earlier releases ignore this parameter, and send the changes of all services.
         Stream::Health(names) => {
             ("health/".to_owned(), names.iter().map(|it| ("only-service", &**it)).collect())
         }

@@ -444,6 +444,13 @@ catalogue! {
     X06 "a closed connection cancels its write" Planted;
     X07 "the leader takes a delayed write without a look at later ones" Planted;
 
+    F01 "a datacenter that has handed over still accepts global writes" Planted;
+    F02 "a new primary writes before it has the last change of the previous one" Planted;
+    F03 "a datacenter follows an epoch that is not higher than its own" Planted;
+    F04 "a datacenter drops its changes beyond a fork without listing them" Planted;
+    F05 "a copy keeps the tokens that the primary has deleted" Planted;
+    F06 "a datacenter trusts each other one that names a primary" Planted;
+
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;
     P03 "a token that the servers refuse keeps its endpoints" Planted;

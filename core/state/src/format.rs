@@ -6,7 +6,7 @@
 //! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
 //! | 3 | the table [`source`](crate::source); [`Rejoin`](crate::trust::Command::Rejoin); the end of a mass failure leaves the indexes of others; single sign-on, and its [users](crate::kv_history::Version::user) in the history |
 //! | 4 | checks that follow a [session's name](crate::catalog::Definition::session_name); the [policy](crate::mesh::LookupPolicy) of a configuration entry; conditions that [ignore the copies in a check](crate::Snapshot::format_for_conditions) |
-//! | 5 | the times of the history [fall](crate::Snapshot::format_for_time) after a clock was ahead |
+//! | 5 | the times of the history [fall](crate::Snapshot::format_for_time) after a clock was ahead; the table [`federation`](crate::federation) |
 //!
 //! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
 //! leader writes entries in the format of the state, or in format 2 as soon as all servers run and announce that.
@@ -51,7 +51,7 @@ impl Format {
     /// The format with the checks of sessions.
     pub const FOURTH: Self = Self(4);
 
-    /// The format in which times can fall.
+    /// The format with the record of a federation, in which times can fall.
     pub const FIFTH: Self = Self(5);
 
     /// The newest format that this release supports.

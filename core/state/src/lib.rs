@@ -26,7 +26,7 @@
 //!
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
 //! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`],
-//! [`mesh`] (configuration entries and intentions), [`mass_failure`], [`acl`], [`trust`], [`source`],
+//! [`mesh`] (configuration entries and intentions), [`mass_failure`], [`acl`], [`trust`], [`source`], [`federation`],
 //! [`history`] (of health and leaders) and [`kv_history`] (of keys). [`txn`] has the operations of
 //! transactions, and [`restore`] those that restore a backup. [`watch`] parks blocking queries,
 //! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
@@ -38,7 +38,7 @@
 //!    row with `Reader::sees`. If no resource of the access rules fits, use `Resource::Operator`. For many
 //!    rows, use a `Tree` as [`coordinate`] does. A topic for each row needs [`table::Table::index`].
 //! 2. Declare the module here, and add a line to `tables!` in `table.rs`. The header of a snapshot has
-//!    room for the numbers up to 15, so a further table needs a longer one.
+//!    room for the last changes of the tables up to 15, so a further table implements [`table::Table::index`].
 //! 3. If clients write its rows, add a [`restore::Part`] for them. Backups contain all tables, but a restore
 //!    writes only those parts.
 //! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
@@ -60,6 +60,7 @@ pub mod coordinate;
 mod difference;
 pub mod entry;
 pub mod excerpt;
+pub mod federation;
 pub mod format;
 pub mod history;
 pub mod kv;

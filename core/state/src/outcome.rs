@@ -53,6 +53,9 @@ pub enum Reason {
     /// The command needs versions of keys that the history does not have.
     #[n(3)]
     Forgotten,
+    /// The command changes global rows, and this datacenter is not the primary. It needs format 5.
+    #[n(4)]
+    NotPrimary,
 }
 
 /// Whether the command was refused, or its condition did not hold.

@@ -19,7 +19,7 @@ use crate::outcome::Refusal;
 use crate::size::{self, OUTPUT_MIN};
 use crate::store::Store;
 use crate::table::{Command, Snapshot};
-use crate::{acl, kv, restore, session, txn};
+use crate::{acl, federation, kv, restore, session, txn};
 
 /// Returns the quota for a server that may use `memory` bytes.
 ///
@@ -253,6 +253,8 @@ fn is_exempt(state: &Snapshot, command: &Command) -> bool {
             _ => true,
         },
         Command::Txn(it) => !matches!(it, txn::Command::Put { .. }),
+        // A full state must not prevent a promotion.
+        Command::Federation(it) => !matches!(it, federation::Command::Share(_)),
         Command::Session(it) => !matches!(it, session::Command::Create(_)),
         Command::Catalog(catalog::Command::Deregister(_)) | Command::Restore(_) => true,
         _ => false,

@@ -276,17 +276,17 @@ fn invalid(problem: impl ToString) -> Refusal {
 }
 
 impl Snapshot {
-    /// The state as a backup contains it: without receipts, sources and an upload in progress, and in the oldest format that
+    /// The state as a backup contains it: without receipts, sources, the record of the federation and an upload in progress, and in the oldest format that
     /// can hold its rows, so that earlier releases can restore it.
     #[must_use]
     pub fn to_backup(&self) -> Self {
-        let (restore, source) = Default::default();
+        let (restore, source, federation) = Default::default();
         let format = if self.format < Format::FOURTH {
             Format::FIRST
         } else {
             self.catalog.oldest_format().max(self.mesh.oldest_format())
         };
-        Self { restore, source, receipts: None, format, ..self.clone() }
+        Self { restore, source, federation, receipts: None, format, ..self.clone() }
     }
 
     /// Removes the upload in progress from a state for readers. They cannot see it, and would keep it in memory after its end.

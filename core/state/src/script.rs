@@ -510,6 +510,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         Topic::Session(session::Topic::One(id)) => format!("{:?}", state.all().session(*id).1),
         Topic::Catalog(topic) => catalog_answer(state, topic),
         Topic::Source(it) => match *it {},
+        Topic::Federation(_) => format!("{:?}", state.federation),
         Topic::Trust(_) => format!("{:?}", state.trust),
         Topic::Acl(_) => format!("{:?}", state.all().acl_rows().collect::<Vec<_>>()),
         Topic::Autopilot(autopilot::Topic) => format!("{:?}", state.all().autopilot().1),

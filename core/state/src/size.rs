@@ -28,6 +28,7 @@ impl Snapshot {
             acl.size(),
             kv_history.size(),
             mesh.size(),
+            self.federation.size(),
         ]
         .iter()
         .sum()

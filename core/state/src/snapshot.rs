@@ -223,6 +223,9 @@ impl Loader {
             Value::Record(Record::Restore(_)) if self.is_backup => {
                 return inconsistent("a backup contains an upload");
             }
+            Value::Record(Record::Federation(_)) if self.is_backup => {
+                return inconsistent("a backup contains the record of a federation");
+            }
             Value::Record(Record::Receipt(_)) if self.is_backup => {
                 return inconsistent("a backup contains a receipt");
             }

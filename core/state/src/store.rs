@@ -8,6 +8,7 @@ use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
 use crate::entry::{Entry, Envelope};
+use crate::federation;
 use crate::format::Format;
 use crate::kv;
 use crate::kv_history;
@@ -115,7 +116,7 @@ impl Store {
         effects.results = results;
         let mut tx = Tx { state, stamp: entry.stamp, effects };
         let execute = |command| {
-            let outcome = Snapshot::apply(&mut tx, command);
+            let outcome = federation::apply_and_number(&mut tx, command);
             kv_history::record(&mut tx, entry.author.as_deref());
             outcome
         };

@@ -9,6 +9,7 @@ use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};
 use tribune_base::tree::Key;
 
+use crate::acl::RowKey;
 use crate::catalog::{FormerIndexes, FormerNodes, Notified};
 use crate::entry::Entry;
 use crate::format::Format;
@@ -107,6 +108,8 @@ pub struct Effects {
     pub(crate) results: Results,
     /// The keys with waiters whose lock or lock delay has ended.
     pub(crate) freed_locks: Vec<Key>,
+    /// The global rows of access control that were written or removed.
+    pub(crate) global_acl_rows: Vec<RowKey>,
     touched: Vec<ChangedTopic>,
     taken_len: usize,
     topics: BTreeSet<Topic>,
@@ -125,6 +128,7 @@ impl Effects {
             notified: Notified::default(),
             results: Results::NONE,
             freed_locks: Vec::new(),
+            global_acl_rows: Vec::new(),
             touched,
             taken_len: 0,
             topics,
@@ -160,6 +164,11 @@ impl Effects {
     /// The changes of keys since the last call, in their order.
     pub(crate) fn take_key_changes(&mut self) -> &[ChangedTopic] {
         &self.touched[std::mem::replace(&mut self.taken_len, self.touched.len())..]
+    }
+
+    /// The changes of keys after the first `len`.
+    pub(crate) fn key_changes_from(&self, len: usize) -> &[ChangedTopic] {
+        &self.touched[len..]
     }
 
     pub(crate) const fn key_changes_len(&self) -> usize {
@@ -285,8 +294,10 @@ macro_rules! tables {
             /// Records the index at which each table last had a touched topic.
             pub(crate) fn set_last_changes(&mut self, effects: &Effects) {
                 for topic in &effects.topics {
-                    let number = match topic { $(Topic::$Variant(_) => $number,)* };
-                    self.last_changes[number] = self.index;
+                    let number: usize = match topic { $(Topic::$Variant(_) => $number,)* };
+                    if let Some(last) = self.last_changes.get_mut(number) {
+                        *last = self.index;
+                    }
                 }
             }
 
@@ -294,10 +305,10 @@ macro_rules! tables {
             pub fn index_of(&self, topic: &Topic) -> Index {
                 let index = match topic {
                     $(Topic::$Variant(it) => {
-                        self.$module.index(it).unwrap_or(self.last_changes[$number])
+                        self.$module.index(it).or(self.last_changes.get($number).copied())
                     })*
                 };
-                index.max(Index(1))
+                index.unwrap_or_default().max(Index(1))
             }
 
             /// The next deadline of each table, and the command to commit then.
@@ -334,7 +345,7 @@ macro_rules! tables {
     };
 }
 
-/// Table numbers are smaller than this.
+/// The tables with a smaller number have their last change in the header of a snapshot. The others keep it themselves.
 pub(crate) const NUMBERS: usize = 16;
 
 // The number in the log and in snapshots, the module, and the name of the variants. A number is never
@@ -355,4 +366,5 @@ tables! {
     13 history       History
     14 mass_failure  MassFailure
     15 source        Source
+    16 federation    Federation
 }

@@ -527,7 +527,9 @@ impl From<Refusal> for Error {
             }
             Reason::Invalid => Self::bad(refusal.text),
             Reason::Forgotten => Self::Forgotten(refusal.text),
-            Reason::Conflict | Reason::NameReserved => Self::Refused(refusal.text),
+            Reason::Conflict | Reason::NameReserved | Reason::NotPrimary => {
+                Self::Refused(refusal.text)
+            }
         }
     }
 }

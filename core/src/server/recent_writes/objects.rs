@@ -5,8 +5,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use tribune_base::id::SessionId;
 use tribune_state::catalog::{self, RowName};
 use tribune_state::{
-    Command, Entry, Registration, acl, coordinate, kv, kv_history, mesh, prepared_query, restore,
-    session, txn,
+    Command, Entry, Registration, acl, coordinate, federation, kv, kv_history, mesh,
+    prepared_query, restore, session, txn,
 };
 
 /// Which of two writes an entry is.
@@ -84,6 +84,14 @@ pub(super) fn of(entry: &Entry, role: Role) -> Vec<Object> {
                 let tree = || Object::prefix(&[b"key", &keys.name]);
                 all.push(if keys.is_prefix { tree() } else { Object::key(&keys.name) });
             }
+            Command::Federation(
+                federation::Command::Share(it) | federation::Command::Unshare(it),
+            ) => {
+                all.push(Object::row(&[b"folder", it.as_bytes()]));
+            }
+            Command::Federation(federation::Command::SetStanding(it, _)) => {
+                all.push(Object::row(&[b"datacenter", it.as_bytes()]));
+            }
             Command::Restore(restore::Command::Commit { .. }) => all.push(Object::prefix(&[])),
             // These add a new row, or are the leader's own work.
             Command::Session(_)
@@ -92,6 +100,7 @@ pub(super) fn of(entry: &Entry, role: Role) -> Vec<Object> {
             | Command::Restore(_)
             | Command::History(_)
             | Command::MassFailure(_)
+            | Command::Federation(_)
             | Command::Source(_) => {}
         }
     }

@@ -318,6 +318,11 @@ impl Row {
         )
     }
 
+    /// Whether each cluster has the row.
+    pub const fn is_built_in(&self) -> bool {
+        matches!(self.key(), (Kind::Policy, MANAGEMENT | READ_ONLY) | (Kind::Token, ANONYMOUS))
+    }
+
     /// Whether all fields but the indexes are equal.
     pub fn same(&self, other: &Self) -> bool {
         (self.id, &self.name, &self.description, &self.body)

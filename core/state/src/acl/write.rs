@@ -20,13 +20,16 @@ struct Writer<'a> {
     rows: &'a mut Rows,
     effects: &'a mut Effects,
     stamp: WallTime,
+    is_secondary: bool,
     /// The policies and roles that it has changed, each with the former length of its rules.
     changed: BTreeMap<RowKey, usize>,
 }
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
+    let is_secondary = tx.state.is_secondary();
     let (rows, stamp) = (Arc::make_mut(&mut tx.state.acl.0), tx.stamp);
-    let mut writer = Writer { rows, effects: &mut tx.effects, stamp, changed: BTreeMap::new() };
+    let mut writer =
+        Writer { rows, effects: &mut tx.effects, stamp, is_secondary, changed: BTreeMap::new() };
     let mut reply = Reply::Done;
     match command {
         Command::Configure(settings) => writer.configure(settings),
@@ -71,7 +74,7 @@ pub(crate) fn restore(tx: &mut Tx<'_>, backup: &Snapshot) {
     if !backup.has_acl() {
         return;
     }
-    let is_own = |it: &&Row| !it.is_global() || !tx.state.acl_status().settings.is_secondary;
+    let is_own = |it: &&Row| !it.is_global() || !tx.state.is_secondary();
     let removed = tx
         .state
         .all()
@@ -209,9 +212,8 @@ impl Writer<'_> {
                     .values()
                     .filter(|it| it.auth_method().eq_ignore_ascii_case(&row.name));
                 // In a secondary datacenter, global tokens are those of the primary's auth method.
-                let is_secondary = self.rows.status.settings.is_secondary;
                 let own: Vec<_> = issued
-                    .filter(|it| !is_secondary || !it.is_global())
+                    .filter(|it| !self.is_secondary || !it.is_global())
                     .map(|it| it.key())
                     .collect();
                 own.into_iter().for_each(|it| self.remove(it));
@@ -244,6 +246,9 @@ impl Writer<'_> {
         if self.rows.get(row.key()).is_some() || row.kind() != Kind::Token {
             self.revise(row.key());
         }
+        if row.is_global() {
+            self.effects.global_acl_rows.push(row.key());
+        }
         let (old, at) = (self.rows.remove(row.key()), self.effects.at);
         if let Some(other) = self.rows.with_secret_of(&row) {
             self.remove(other.key());
@@ -256,6 +261,7 @@ impl Writer<'_> {
         let Some(row) = self.rows.get(key) else { return };
         if row.is_global() {
             self.rows.status.removed = self.effects.at;
+            self.effects.global_acl_rows.push(key);
         }
         self.revise(key);
         self.rows.remove(key);

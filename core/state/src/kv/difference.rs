@@ -31,8 +31,14 @@ pub(crate) fn restored_rows<'a>(
     backup: &'a Snapshot,
 ) -> impl Iterator<Item = BeforeAfter<&'a Entry>> {
     pair_with_saved(&state.kv, backup).map(|[old, saved]| {
-        if old.is_some_and(|it| is_in_use(&state.kv, it)) { [old, old] } else { [old, saved] }
+        let stays = old.is_some_and(|it| is_in_use(&state.kv, it)) || is_copy(state, [old, saved]);
+        if stays { [old, old] } else { [old, saved] }
     })
+}
+
+/// Whether a key comes from the primary datacenter.
+fn is_copy(state: &Snapshot, [old, saved]: BeforeAfter<&Entry>) -> bool {
+    old.or(saved).is_some_and(|it| state.is_shared(it.key())) && state.is_secondary()
 }
 
 /// Pairs the current rows with those of a backup whose sessions have ended.
@@ -49,17 +55,20 @@ fn holder<'a>(state: &'a Snapshot, row: &Entry) -> Option<&'a Session> {
     state.all().session(row.session()?).1
 }
 
-/// Makes the keys equal to those of a backup whose sessions have ended. Keys that are in use stay as they are.
+/// Makes the keys equal to those of a backup whose sessions have ended. Keys that are in use, and copies from the primary
+/// datacenter, stay as they are.
 pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
     let (current, mut has_gaps) = (tx.state.kv.clone(), false);
     for (count, rows) in pair_with_saved(&current, backup).enumerate() {
         let noted = tx.effects.key_changes_len();
         match rows {
             [Some(old), _] if is_in_use(&current, old) => {}
+            _ if is_copy(tx.state, rows) => {}
             [old, Some(saved)] => {
                 let saved = saved.parts();
                 let before = old.map_or_else(|| Parts::absent(saved.key), Entry::parts);
-                let ttl = saved.expiry.map(|it| it.due.since(backup.clock));
+                let expiry = saved.expiry.filter(|_| !tx.state.is_shared(saved.key));
+                let ttl = expiry.map(|it| it.due.since(backup.clock));
                 let expiry =
                     ttl.map(|ttl| Expiry { due: tx.state.clock + ttl, at: tx.stamp + ttl });
                 let lock_index = before.lock_index.max(saved.lock_index.min(backup.index.0));
@@ -69,13 +78,14 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             }
             [_, None] => apply_difference(tx, rows),
         }
-        // All readers start again after a restore, so none needs the tombstones of a large one, and only the history needs
-        // each change.
+        // All readers start again after a restore, so none needs the tombstones of a large one, and only the history and the
+        // other datacenters need each change.
         if TOMBSTONES_SIZE_MAX < tx.state.kv.tombstones.size {
             tx.state.kv.reap(tx.effects.at);
         }
-        let has_history = rows.iter().flatten().any(|it| tx.state.kv_history.covers(it.key()));
-        if NOTED_MAX <= count && !has_history && tx.effects.forget_key_changes(noted) {
+        let is_needed = |key| tx.state.kv_history.covers(key) || tx.state.is_shared(key);
+        let is_needed = rows.iter().flatten().any(|it| is_needed(it.key()));
+        if NOTED_MAX <= count && !is_needed && tx.effects.forget_key_changes(noted) {
             has_gaps = true;
         }
     }

@@ -81,6 +81,7 @@ impl Snapshot {
             | Command::Autopilot(_)
             | Command::Catalog(_)
             | Command::Coordinate(_)
+            | Command::Federation(_)
             | Command::History(_)
             | Command::Kv(_)
             | Command::KvHistory(_)

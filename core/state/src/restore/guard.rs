@@ -215,7 +215,7 @@ impl<'a> Attempt<'a> {
     fn is_restored(&self, row: &Row) -> bool {
         self.parts.contains(&Part::Acl)
             && self.backup.has_acl()
-            && !(row.is_global() && self.state.acl_status().settings.is_secondary)
+            && !(row.is_global() && self.state.is_secondary())
     }
 
     /// The tokens of the backup that this cluster has deleted. A deletion leaves no trace of its row, so these are all
@@ -253,8 +253,8 @@ impl<'a> Attempt<'a> {
     fn inherited_at(&self) -> Option<Index> {
         let [own, saved] =
             [self.state, self.backup].map(|it| it.all().acl_row((Kind::Token, ANONYMOUS)));
-        let is_related = own?.token()?.created == saved?.token()?.created
-            && !self.state.acl_status().settings.is_secondary;
+        let is_related =
+            own?.token()?.created == saved?.token()?.created && !self.state.is_secondary();
         let first_restore = self.state.restore.jumps.first().map(|it| *it.0);
         is_related.then_some(first_restore.unwrap_or(own?.modify))
     }

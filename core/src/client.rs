@@ -175,6 +175,7 @@ impl Client {
             | Origin::Failover(..)
             | Origin::Findings(_)
             | Origin::AclReplication(_)
+            | Origin::Federation { .. }
             | Origin::KvReplication { .. }
             | Origin::Proposals { .. }
             | Origin::Exchange(..)

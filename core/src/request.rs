@@ -38,6 +38,7 @@ use tribune_api::acl::AgentToken;
 use tribune_api::endpoint::Route;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
+use tribune_api::federation::{self, PageRequest};
 use tribune_api::http::Request;
 use tribune_api::kv;
 use tribune_api::login::Login;
@@ -187,6 +188,25 @@ impl<A: Answers> Arrival<'_, A> {
             None if is_confirmed => Step::Done(Error::UnknownToken.into()),
             Some(_) | None => Step::Submit(Call::Confirm(token)),
         }
+    }
+
+    /// Takes the first step of another datacenter's request for the changes of global rows.
+    /// It may start again, as after [`step`](Self::step).
+    fn page(&self, request: &PageRequest, attempt: &Attempt) -> Step {
+        let Self { view, now, answers, .. } = *self;
+        let PageRequest { from, token, .. } = request;
+        if view.context.acl.is_on() && !self.is_confirmed(attempt) {
+            return Step::Submit(Call::Confirm(None));
+        }
+        if !federation::is_trusted(from, *token, &view.snapshot, &view.context, view.wall(now)) {
+            let text = format!("acl.tokens.replication of {from} is not valid, or lacks acl:read");
+            return Step::Done(Error::Denied(text).into());
+        }
+        let mut read = request.clone().read();
+        if attempt.has_waited {
+            read.min_index = Index(0);
+        }
+        self::read(read, view, now, answers)
     }
 
     /// Decides which agent and which of its threads executes a plan.

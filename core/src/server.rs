@@ -45,6 +45,7 @@ use std::sync::Arc;
 
 use tribune_acl::{Access, Caller, Resource, Visibility};
 use tribune_api::diagnosis::Finding;
+use tribune_api::http::Response;
 use tribune_api::kv::LockWait;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
@@ -66,7 +67,7 @@ use crate::common::strangers::Strangers;
 use crate::contract::input::Input;
 use crate::contract::output::Output;
 use crate::cx::Cx;
-use crate::cx::calls::{CallResult, Origin};
+use crate::cx::calls::{CallResult, Origin, Target};
 use crate::cx::pending::ServerRequest;
 use crate::view::render::RequestId;
 use crate::view::{Freshness, ViewVersion};
@@ -494,19 +495,16 @@ impl Server {
             Origin::KvReplication { stream, term } if term == consensus.raft().term() => {
                 let response = result.and_then(rpc::Reply::into_response);
                 let response = response.map_err(|it| cx.client_error(&target, it).to_string());
-                self.lead(cx, membership, |leadership, leader| {
-                    leadership.on_replicated(
-                        leader,
-                        stream,
-                        response.as_ref().map_err(String::clone),
-                    );
-                });
+                let response = response.as_ref().map_err(String::clone);
+                self.lead(cx, membership, |it, leader| it.on_replicated(leader, stream, response));
             }
             Origin::AclReplication(term) if term == consensus.raft().term() => {
-                let response = result
-                    .and_then(rpc::Reply::into_response)
-                    .unwrap_or_else(|it| cx.client_error(&target, it).into());
+                let response = response_or_error(cx, &target, result);
                 self.lead(cx, membership, |it, leader| it.acl_mut().on_response(leader, &response));
+            }
+            Origin::Federation { number, term } if term == consensus.raft().term() => {
+                let response = response_or_error(cx, &target, result);
+                self.lead(cx, membership, |it, leader| it.on_page(leader, number, &response));
             }
             Origin::GossipKeys(pool) => {
                 if let Ok(rpc::Reply::GossipKeys(keys)) = result {
@@ -531,7 +529,9 @@ impl Server {
             }
             Origin::Comparison(from, index) => self.on_compared(cx, local, from, index, result),
             // An earlier leader has made the call.
-            Origin::KvReplication { .. } | Origin::AclReplication(_) => {}
+            Origin::KvReplication { .. }
+            | Origin::AclReplication(_)
+            | Origin::Federation { .. } => {}
             Origin::Notice => {}
             Origin::Proposals { proposers, len } => {
                 writes.on_results(cx, consensus, local, (proposers, len), result);
@@ -641,4 +641,11 @@ impl Server {
         );
         debug_assert_eq!(cx.pending.count_changes(), self.reads.parked_count());
     }
+}
+
+/// The response of another datacenter, or the one that says why there is none.
+fn response_or_error(cx: &Cx, target: &Target, result: Result<rpc::Reply, RpcError>) -> Response {
+    result
+        .and_then(rpc::Reply::into_response)
+        .unwrap_or_else(|it| cx.client_error(target, it).into())
 }

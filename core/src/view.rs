@@ -282,6 +282,12 @@ impl Forward {
         {
             return Err(RpcError::Denied);
         }
+        // Only for this kind of recipient does the route prove the datacenter of the caller.
+        if matches!(self.request, Request::Page(_))
+            && !matches!(self.recipient, Recipient::Datacenter(_))
+        {
+            return Err(RpcError::Denied);
+        }
         self.recipient.check(view)
     }
 }

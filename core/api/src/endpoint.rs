@@ -145,6 +145,7 @@ modules! {
     history History,
     operator Operator: DEFAULT,
     acl Acl: DEFAULT,
+    federation Federation: DEFAULT,
     internal Internal,
     peerings Peerings,
     agent: DEFAULT,

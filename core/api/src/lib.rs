@@ -94,8 +94,8 @@ pub mod wire;
 pub mod yaml;
 
 pub use self::v1::{
-    acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, flags, health,
-    history, internal, keyring, kv, login, openapi, operator, peerings, query, replication,
+    acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, federation, flags,
+    health, history, internal, keyring, kv, login, openapi, operator, peerings, query, replication,
     session, snapshot, txn, ui,
 };
 pub use self::wire::parameter::pairs as query_pairs;

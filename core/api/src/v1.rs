@@ -10,6 +10,7 @@ pub mod coordinate;
 pub mod diagnosis;
 pub mod dns;
 pub mod event;
+pub mod federation;
 pub mod flags;
 pub mod health;
 pub mod history;

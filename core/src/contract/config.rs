@@ -146,7 +146,7 @@ impl Config {
                 wait + wait / 16
             }
             // Unlike a blocking query in this datacenter, these also get the time to wait for a leader.
-            Request::Http(_) | Request::Tracked(_) | Request::Query(_) => {
+            Request::Http(_) | Request::Tracked(_) | Request::Query(_) | Request::Page(_) => {
                 wait + wait / 16 + self.hold_max
             }
         }

@@ -95,6 +95,8 @@ pub(crate) enum Origin {
     Findings(Arc<str>),
     /// The leader's copy of the primary datacenter's tokens and policies.
     AclReplication(Term),
+    /// The leader's request with this number for the record of the federation.
+    Federation { number: u64, term: Term },
     /// The leader's copy of another datacenter's keys.
     KvReplication { stream: usize, term: Term },
     /// This server's clients and components, each with a command.
@@ -531,6 +533,7 @@ impl Origin {
             Self::Client(id) | Self::Failover(id) | Self::ClusterKeys(id) => Some(*id),
             Self::Token(question) => question.client,
             Self::AclReplication(_)
+            | Self::Federation { .. }
             | Self::KvReplication { .. }
             | Self::Proposals { .. }
             | Self::Sync(_)

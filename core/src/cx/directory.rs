@@ -166,6 +166,11 @@ impl ServerDirectory {
         ids.all(|id| self.get(id).is_some_and(|it| it.is_alive() && format <= it.tags.format))
     }
 
+    /// A server of any datacenter that does not support `format`, as far as it has announced.
+    pub(crate) fn lacking(&self, format: Format) -> Option<&KnownServer> {
+        self.servers.values().find(|it| it.tags.format < format)
+    }
+
     /// Stores which other server leads.
     pub(crate) const fn set_leader(&mut self, leader: Option<ServerId>) {
         self.leader = leader;

@@ -400,7 +400,8 @@ impl<A: Answers> Arrival<'_, A> {
 
     /// Whether the answer has the secret of a global token, which only the primary datacenter can show.
     fn is_secret_of_primary(&self, query: &acl::Query, caller: &Caller) -> bool {
-        let (state, primary) = (&self.view.snapshot, self.view.context.acl.primary.as_deref());
+        let state = &self.view.snapshot;
+        let primary = self.view.context.acl.primary_in(state);
         let acl::Query::One { target: target @ Target::Id(Kind::Token, _), .. } = query else {
             return false;
         };
@@ -413,7 +414,7 @@ impl<A: Answers> Arrival<'_, A> {
 
     pub(crate) fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
         let context = &self.view.context;
-        let Some(primary) = context.acl.primary.clone() else {
+        let Some(primary) = context.acl.primary_in(&self.view.snapshot).map(str::to_owned) else {
             return Step::Done(Error::NoPathToDatacenter.into());
         };
         // Two datacenters may each name the other as the primary.

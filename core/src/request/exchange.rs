@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::endpoint::{Kind, Route};
 use tribune_api::error::{Error, Outcome};
+use tribune_api::federation::PageRequest;
 use tribune_api::held::{self, Fetch};
 use tribune_api::http::{Content, OwnedRequest, Request, Response};
 use tribune_api::memory::{CONNECTION_LEN, Rank};
@@ -68,6 +69,8 @@ pub enum IncomingRequest<'a> {
     OwnedHttp(OwnedRequest),
     /// A prepared query that has found nothing in another datacenter.
     Query(Box<RemoteQuery>),
+    /// The request of another datacenter for the changes of global rows.
+    Page(Box<PageRequest>),
 }
 
 /// Who waits for the response.
@@ -216,7 +219,7 @@ impl<'a> Exchange<'a> {
         action
     }
 
-    /// The request, unless it is a prepared query from another datacenter.
+    /// The request, if it is one of HTTP.
     pub fn request(&self) -> Option<Request<'_>> {
         self.incoming.http()
     }
@@ -364,6 +367,7 @@ impl<'a> Exchange<'a> {
             IncomingRequest::Http(request) => request.clone(),
             IncomingRequest::OwnedHttp(request) => request.as_request(),
             IncomingRequest::Query(query) => return Ok(arrival.remote_query(query, &self.attempt)),
+            IncomingRequest::Page(request) => return Ok(arrival.page(request, &self.attempt)),
         };
         if let Some(tracking) = self.requester.tracking().filter(|it| it.is_inquiry()) {
             return arrival.inquiry(&request, tracking, &mut self.attempt).map(Step::Submit);
@@ -450,7 +454,7 @@ impl IncomingRequest<'_> {
         match self {
             Self::Http(request) => Some(request.clone()),
             Self::OwnedHttp(request) => Some(request.as_request()),
-            Self::Query(_) => None,
+            Self::Query(_) | Self::Page(_) => None,
         }
     }
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tribune_acl::{Access, Permissions, Resource};
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_state::kv_history::Command::Rollback;
-use tribune_state::{Command, Entry, Reason, Refusal, Snapshot, kv, source, txn};
+use tribune_state::federation::ChangedKeys;
+use tribune_state::{Command, Entry, Reason, Refusal, Snapshot, source};
 
 use crate::contract::config::KvReplication;
 
@@ -18,14 +18,6 @@ pub(super) struct ReplicatedKeys {
     pub(super) readable: BTreeMap<Bytes, Permissions>,
     /// The last applied entry at the time when an operator last resumed the replication.
     pub(super) resumed: Option<Index>,
-}
-
-/// The keys that a command changes.
-#[derive(Clone, Copy)]
-struct Keys<'a> {
-    name: &'a [u8],
-    is_prefix: bool,
-    is_deletion: bool,
 }
 
 impl ReplicatedKeys {
@@ -42,7 +34,8 @@ impl ReplicatedKeys {
         let Some(KvReplication { source, prefixes, .. }) = config.filter(|_| !bug!(D09)) else {
             return Ok(());
         };
-        for keys in entry.commands.iter().filter_map(|it| changed_keys(state, it)) {
+        let changed = entry.commands.iter().filter_map(|it| state.changed_keys(it));
+        for keys in changed.filter(|it| !state.is_shared(it.name)) {
             if let Some(prefix) = prefixes.iter().find(|it| self.undoes(state, it.as_bytes(), keys))
             {
                 let text = format!(
@@ -57,7 +50,7 @@ impl ReplicatedKeys {
     }
 
     /// Whether the replication of `prefix` may undo a change of these keys.
-    fn undoes(&self, state: &Snapshot, prefix: &[u8], keys: Keys<'_>) -> bool {
+    fn undoes(&self, state: &Snapshot, prefix: &[u8], keys: ChangedKeys<'_>) -> bool {
         let common = if keys.name.starts_with(prefix) {
             keys.name
         } else if keys.is_prefix && prefix.starts_with(keys.name) {
@@ -71,33 +64,5 @@ impl ReplicatedKeys {
         };
         let may_read = |key: &[u8]| Access::Read <= readable.access(Resource::Key, key);
         may_read(common) || keys.is_prefix && state.all().kv_list(common).1.any(|it| may_read(it.0))
-    }
-}
-
-fn changed_keys<'a>(state: &Snapshot, command: &'a Command) -> Option<Keys<'a>> {
-    use kv::Command::{
-        Acquire, Cas, Delete, DeleteCas, DeleteTree, Enqueue, Expire, Limit, ReapTombstones,
-        Release, Set, Withdraw,
-    };
-    if let Command::KvHistory(Rollback { keys, .. }) = command {
-        return Some(Keys { name: &keys.name, is_prefix: keys.is_prefix, is_deletion: false });
-    }
-    let (Command::Kv(command) | Command::Txn(txn::Command::Kv(command))) = command else {
-        return None;
-    };
-    let written = |name: &'a Bytes| Keys { name, is_prefix: false, is_deletion: false };
-    match command {
-        Set { key, .. } | Cas { key, .. } | Acquire { key, .. } | Limit { key, .. } => {
-            Some(written(key))
-        }
-        Enqueue(request) => Some(written(&request.key)),
-        Delete { key } | DeleteCas { key, .. } => Some(Keys { is_deletion: true, ..written(key) }),
-        DeleteTree { prefix } => Some(Keys { name: prefix, is_prefix: true, is_deletion: true }),
-        // A lock may be older than the replication, and its holder must be able to give it up.
-        Release { key, session, .. } => {
-            let holder = state.all().kv_get(key).1.and_then(kv::Entry::session);
-            (holder != Some(*session)).then(|| written(key))
-        }
-        Withdraw { .. } | ReapTombstones { .. } | Expire => None,
     }
 }

@@ -5,6 +5,7 @@ mod autopilot;
 mod catalog;
 mod configuration;
 mod expiry;
+mod federation;
 mod health;
 mod kv_replication;
 mod orphans;
@@ -24,7 +25,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
-use tribune_state::{Entry, Format, Permit};
+use tribune_state::{Entry, Format, Permit, Snapshot};
 
 use self::configuration::ServerChanges;
 pub(super) use self::configuration::stop_if_replaced;
@@ -32,9 +33,9 @@ use super::consensus::{Consensus, LeaderClock};
 use super::contact::GossipContact;
 use super::discovery::REPAIR_TAG;
 use super::moves::Moves;
-use super::operator;
 use super::replica::Replica;
 use super::write::{Writes, usable_format};
+use super::{operator, primaries};
 use crate::common::membership::Membership;
 use crate::cx::Cx;
 use crate::cx::calls::{Checkup, Origin, Target};
@@ -47,6 +48,7 @@ pub(super) use autopilot::ServerObservation;
 use autopilot::{Autopilot, Decision};
 use catalog::CatalogSync;
 use expiry::Expiry;
+use federation::FederationDuty;
 use health::Health;
 use kv_replication::KvReplication;
 use settings::StoredSettings;
@@ -64,6 +66,7 @@ pub(crate) struct Leadership {
     configuration: ServerChanges,
     catalog: CatalogSync,
     replication: KvReplication,
+    federation: FederationDuty,
     unknown_health: UnknownHealth,
     /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
@@ -149,6 +152,7 @@ impl Leadership {
             configuration: ServerChanges::new(now),
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
+            federation: FederationDuty::default(),
             unknown_health: UnknownHealth::default(),
             leaving: BTreeMap::new(),
             settings: StoredSettings::new(now),
@@ -172,17 +176,20 @@ impl Leadership {
             self.unknown_health.review(leader);
             let voters = self.settings.review(leader);
             self.acl.review(leader, &voters);
+            self.federation.review(leader);
         }
         self.catalog.handle_timeout(leader);
         self.acl.advance(leader);
         self.replication.advance(leader);
+        self.federation.advance(leader);
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
         let duties = self.expiry.poll_timeout().min(self.tombstones.poll_timeout());
         let duties = duties.min(self.health.poll_timeout());
         let duties = duties.min(self.autopilot.poll_timeout()).min(self.catalog.poll_timeout());
-        duties.min(self.replication.poll_timeout()).min(self.acl.poll_timeout())
+        let duties = duties.min(self.replication.poll_timeout()).min(self.acl.poll_timeout());
+        duties.min(self.federation.poll_timeout())
     }
 
     /// Entries were applied. Among them may be a Raft configuration, or the first entry of a term.
@@ -202,6 +209,7 @@ impl Leadership {
         self.expiry.schedule(leader.replica.view());
         self.acl.advance(leader);
         self.replication.advance(leader);
+        self.federation.advance(leader);
         if has_configuration || has_new_term {
             ServerChanges::update_own_address(leader);
         }
@@ -285,14 +293,38 @@ impl Leadership {
         self.replication.on_response(leader, stream, response);
     }
 
+    /// Another datacenter has answered a request for a page or a lineage, or the call has failed.
+    pub(super) fn on_page(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        number: u64,
+        response: &Response,
+    ) {
+        self.federation.on_response(leader, number, response);
+    }
+
     /// The state of the key replication.
     pub(super) fn replication_status(&self, now: Instant) -> replication::Status {
         self.replication.status(now)
     }
 
-    /// The replications that are paused, and the settings in which servers differ.
-    pub(super) fn findings(&self, cx: &Cx) -> impl Iterator<Item = Finding> {
-        self.replication.findings(cx).chain(self.acl.finding(cx)).chain(self.settings.finding())
+    /// The copies that fail, the settings in which servers differ, and the datacenters that disagree about the primary.
+    pub(super) fn findings(
+        &self,
+        cx: &Cx,
+        membership: &Membership,
+        state: &Snapshot,
+    ) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.replication.findings(cx).collect();
+        findings.extend(self.acl.finding(cx));
+        findings.extend(self.settings.finding());
+        findings.extend(self.federation.findings(cx, state));
+        let own = state.federation().map_or(0, |it| it.epoch().number);
+        let differs = primaries::epochs(cx, membership, state).iter().any(|it| it.1 != own);
+        if !self.federation.is_settling(cx.now(), differs) {
+            findings.extend(primaries::finding(cx, membership));
+        }
+        findings
     }
 
     /// The health of the servers.

@@ -10,7 +10,7 @@ use tribune_gossip::{Change, Member, MemberEvent, Status};
 
 use super::discovery::{self, Condition, Discovery};
 use super::leadership::{Leadership, REPLY_MAX, stop_if_replaced};
-use super::{Server, moves, primaries};
+use super::{Server, moves};
 use crate::common::generation::{
     contested_recovery, incomplete_recovery, read_only_side, separate_recoveries,
 };
@@ -183,9 +183,8 @@ impl Server {
         findings.extend(self.comparisons.finding(cx));
         findings.extend(self.voting_replica(cx));
         if let Some(leadership) = &self.leadership {
-            findings.extend(leadership.findings(cx));
+            findings.extend(leadership.findings(cx, membership, self.replica.view()));
             findings.extend(self.refused_servers(cx));
-            findings.extend(primaries::finding(cx, membership));
         }
         findings
     }

@@ -19,7 +19,9 @@ use tribune_state::kv::Command::{Cas, Set};
 use tribune_state::kv_history::Now;
 use tribune_state::quota::Quota;
 use tribune_state::receipt::Mark;
-use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog, restore};
+use tribune_state::{
+    Command, Entry, Format, Outcome, Permit, Refusal, Snapshot, acl, catalog, restore,
+};
 
 use super::consensus::Consensus;
 use super::copies::ReplicatedKeys;
@@ -218,6 +220,7 @@ impl Writes {
     ) -> Result<(), Refusal> {
         let state = replica.view();
         self.copies.admit(cx.config().kv_replication.as_ref(), state, entry)?;
+        check_first_record(cx, state, entry)?;
         if entry.has_guard() {
             let request = restore::Request {
                 datacenter: &cx.config().datacenter,
@@ -667,6 +670,21 @@ fn check_format(
     } else {
         Err(RpcError::Unsupported)
     }
+}
+
+/// Checks that each datacenter can follow the record of the federation, before an entry creates it.
+fn check_first_record(cx: &Cx, state: &Snapshot, entry: &Entry) -> Result<(), Refusal> {
+    if matches!(entry.commands[..], [Command::Federation(_), ..])
+        && state.federation().is_none()
+        && let Some(server) = cx.directory.lacking(Format::FIFTH)
+    {
+        let name = server.name();
+        return Err(Refusal::new(format!(
+            "The server {name} does not support the format 5. Upgrade it, or remove its max_format. If it is lost, run \
+             `tribune force-leave -wan {name}`"
+        )));
+    }
+    Ok(())
 }
 
 /// The newest format for this leader's entries: that of the state, or a newer one once all servers run and support it.

@@ -32,6 +32,7 @@ use tribune_acl::ClusterKey;
 use tribune_api::diagnosis::Finding;
 use tribune_api::dns::ForwardedQuestion;
 use tribune_api::error::Error;
+use tribune_api::federation::PageRequest;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::operator::HALTED;
@@ -294,6 +295,9 @@ pub enum Request {
     /// A server's question about the traffic of an agent. The body of the response is its [report](traffic::Report).
     #[n(32)]
     Survey(#[n(0)] traffic::Question),
+    /// A leader's request for the changes of global rows. It needs format 5.
+    #[n(33)]
+    Page(#[n(0)] Box<PageRequest>),
 }
 
 /// The agents that may answer a forwarded request. Others refuse it, so that no request travels
@@ -525,6 +529,10 @@ impl Forward {
         let request = match &mut forward.request {
             Request::Http(it) => it,
             Request::Tracked(it) => &mut it.0,
+            Request::Page(it) => {
+                it.wait = it.wait.min(rest);
+                return forward;
+            }
             Request::Dns(_)
             | Request::Query(_)
             | Request::Report
@@ -550,9 +558,12 @@ impl Request {
         match self {
             Self::Http(request) => request.changes(),
             Self::Tracked(it) => !it.1.is_inquiry() && it.0.changes(),
-            Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) | Self::Survey(_) => {
-                false
-            }
+            Self::Dns(_)
+            | Self::Query(_)
+            | Self::Page(_)
+            | Self::Report
+            | Self::ReportFor(_)
+            | Self::Survey(_) => false,
         }
     }
 }

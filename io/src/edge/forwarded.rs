@@ -176,6 +176,12 @@ async fn answer(
             let mut exchange = Box::new(exchange::begin(agent, incoming, route, requester));
             Box::pin(exchange::run(agent, &mut exchange, None)).await
         }
+        Request::Page(request) => {
+            let (incoming, requester) =
+                (IncomingRequest::Page(request), sender.requester(recipient));
+            let mut exchange = Box::new(exchange::begin(agent, incoming, route, requester));
+            Box::pin(exchange::run(agent, &mut exchange, None)).await
+        }
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
         Request::Survey(question) => Box::pin(survey::answer(agent, &question)).await,

@@ -85,6 +85,7 @@ impl<T> Shell<T> {
         let (route, incoming) = match request {
             rpc::Request::Http(request) => (request.route(), IncomingRequest::OwnedHttp(request)),
             rpc::Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
+            rpc::Request::Page(request) => (Route::NONE, IncomingRequest::Page(request)),
             rpc::Request::Tracked(_) => unreachable!("the tracking is detached"),
             rpc::Request::Report
             | rpc::Request::ReportFor(_)

@@ -80,7 +80,7 @@ impl Plan {
     /// Whether the plan can give its caller access that would outlast the permissive mode.
     pub fn grants_access(&self) -> bool {
         matches!(self, Self::Agent(AgentCall::SetToken(..)) | Self::Pool(PoolCall::Keyring(_)))
-            || matches!(self, Self::Write(it) if matches!(it.entry.commands[..], [Command::Trust(_)]))
+            || matches!(self, Self::Write(it) if matches!(it.entry.commands[..], [Command::Trust(_) | Command::Federation(_), ..]))
     }
 
     /// Lists the permissions for the plan. Rows in answers need none, because they are filtered.

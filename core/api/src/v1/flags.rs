@@ -193,6 +193,10 @@ impl Read {
             query.now = now;
         } else if let endpoint::Query::Ui(page) = &mut self.query {
             page.set_time(now);
+        } else if let endpoint::Query::Federation(crate::federation::Query::Status { now: at }) =
+            &mut self.query
+        {
+            *at = now;
         }
     }
 }

@@ -225,7 +225,7 @@ impl Server<'_> {
         method: &AuthMethod,
     ) -> Result<(Config, Option<oidc::Client>), Error> {
         require(
-            method.token_locality != "global" || self.context.acl.primary.is_none(),
+            method.token_locality != "global" || self.context.acl.primary_in(self.state).is_none(),
             "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
         )?;
         let mut config = Value::Object(serde_json::from_str(&method.config).unwrap_or_default());

@@ -54,7 +54,7 @@ impl AclDuties {
         }
         let mut commands = vec![Command::Configure(settings).into()];
         if let Some(initial) = &own.initial_management
-            && own.primary.is_none()
+            && own.primary_in(state).is_none()
             && state.bootstrap_reset_index() == Index(0)
         {
             let secret = context.store_secret(initial.secret.borrowed());
@@ -123,6 +123,10 @@ impl AclDuties {
     /// Asks the primary datacenter for changes, if that is due. Returns when it is due next.
     fn request(&mut self, leader: &mut LeaderContext<'_>) -> Instant {
         let cx = &mut *leader.cx;
+        // With a record of the federation, another duty copies these rows.
+        if leader.replica.view().federation().is_some() {
+            (self.source, self.request_at) = (None, Instant::NEVER);
+        }
         let Some(primary) = &cx.acl().primary else { return Instant::NEVER };
         if self.request_at <= cx.now() {
             if self.compared + COMPARE_INTERVAL <= cx.now() {

@@ -134,6 +134,10 @@ impl Call {
     pub fn route(&self) -> Route<'_> {
         use Group::{Agents, AllServers, Datacenter, Members, Node, Servers};
         let (name, senders, recipients) = match self {
+            Self::Forward(Forward {
+                request: Request::Page(it),
+                recipient: Recipient::Datacenter(to),
+            }) => ("Copy global rows", Datacenter(&*it.from), Datacenter(&**to)),
             Self::Forward(Forward { recipient, .. }) => match recipient {
                 Recipient::AnyServer => ("Forward to a server", Agents, Servers),
                 Recipient::Leader => ("Forward to the leader", Servers, Servers),

@@ -47,7 +47,10 @@ impl Access {
             rpc::Request::Tracked(it) => (&it.0.token, it.0.remote),
             rpc::Request::Query(it) => (&it.token, None),
             rpc::Request::Dns(it) => (&it.token, None),
-            rpc::Request::Report | rpc::Request::ReportFor(_) | rpc::Request::Survey(_) => return,
+            rpc::Request::Page(_)
+            | rpc::Request::Report
+            | rpc::Request::ReportFor(_)
+            | rpc::Request::Survey(_) => return,
         };
         let now = self.indexes();
         let began = user_at(client).map_or(now, |it| self.requests[it].indexes);
@@ -88,6 +91,7 @@ fn without_tokens(call: &Call) -> Bytes {
             rpc::Request::Dns(it) => it.token = None,
             rpc::Request::Query(it) => it.token = None,
             rpc::Request::Http(_)
+            | rpc::Request::Page(_)
             | rpc::Request::Report
             | rpc::Request::ReportFor(_)
             | rpc::Request::Survey(_) => {}

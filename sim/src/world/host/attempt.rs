@@ -105,6 +105,7 @@ impl World {
                 (it.route(), IncomingRequest::OwnedHttp(it))
             }
             Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
+            Request::Page(request) => (Route::NONE, IncomingRequest::Page(request)),
             Request::Tracked(_)
             | Request::Dns(_)
             | Request::Report

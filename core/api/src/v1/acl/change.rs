@@ -86,7 +86,7 @@ impl Server<'_> {
     ) -> Result<Prepared, Error> {
         let own = Target::Id(Kind::Token, caller.accessor.unwrap_or_default());
         let is_global = self.is_global(&change, &own);
-        if self.context.acl.primary.is_some() && is_global {
+        if self.context.acl.primary_in(self.state).is_some() && is_global {
             return Ok(Prepared::Primary);
         }
         // These changes need no permission, so the server answers for them.
@@ -122,7 +122,7 @@ impl Server<'_> {
                 (Command::Delete(row.key()), WriteAnswer::Bool)
             }
         };
-        if is_global && self.state.acl_status().settings.is_secondary {
+        if is_global && self.state.is_secondary() {
             return Err(Error::Refused(format!(
                 "The leader copies tokens and policies from another datacenter, and would undo this change. Give the \
                  server {} the same primary_datacenter as the others",

@@ -112,7 +112,7 @@ impl Evaluate for Query {
                     .ok_or(Error::UnknownToken)?;
                 cx.json(&Shown::whole(state.with_names(row), secret.clone()))
             }
-            Self::Replication => render::replication(state.acl_status(), cx.context),
+            Self::Replication => render::replication(state, cx.context),
             Self::Explain { accessor, resource, name, access } => {
                 let row = cx.snapshot.acl_row((Kind::Token, *accessor));
                 let it = row

@@ -7,7 +7,8 @@ use tribune_acl::{Access, Template};
 use tribune_base::cbor;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::WallTime;
-use tribune_state::acl::{AuthMethod, Body, Grants, Identity, Kind, Link, Row, Status};
+use tribune_state::Snapshot;
+use tribune_state::acl::{AuthMethod, Body, Grants, Identity, Kind, Link, Row};
 
 use super::draft::credential_field;
 use super::{DownPolicy, HIDDEN};
@@ -172,13 +173,14 @@ pub(super) fn one(row: &Row, expanded: bool, cx: &QueryContext<'_>) -> Json {
     }))
 }
 
-pub(super) fn replication(status: &Status, context: &Context) -> Json {
+pub(super) fn replication(state: &Snapshot, context: &Context) -> Json {
+    let status = state.acl_status();
     let (source, (index, success), (error, failure)) =
-        (&context.acl.primary, status.copied, &status.copy_error);
+        (context.acl.primary_in(state), status.copied, &status.copy_error);
     Json::of(&object! {
         "Enabled": source.is_some(),
         "Running": source.is_some(),
-        "SourceDatacenter": source.as_deref().unwrap_or_default(),
+        "SourceDatacenter": source.unwrap_or_default(),
         "ReplicationType": if source.is_some() { "tokens" } else { "" },
         "ReplicatedIndex": index,
         "ReplicatedRoleIndex": index,

@@ -39,7 +39,7 @@ pub struct Settings {
     pub readable_secrets: bool,
     /// Whether tokens that clients give to the agent are written to [`Self::TOKENS_FILE`].
     pub persists_tokens: bool,
-    /// The datacenter in which global rows are written, if it is another one.
+    /// The setting `primary_datacenter`, if it names another one. See [`primary_in`](Self::primary_in).
     pub primary: Option<String>,
     /// The secret of the management token that a new cluster gets.
     pub initial_management: Option<Credential>,
@@ -252,10 +252,17 @@ impl Settings {
         (Some(initial.digest) == token).then(|| operator_of(node, Access::Read))
     }
 
+    /// The datacenter in which global rows are written, unless this one writes them now. The record of the federation
+    /// overrides the configuration. It names this datacenter while that is about to become the primary.
+    pub fn primary_in<'a>(&'a self, state: &'a Snapshot) -> Option<&'a str> {
+        let Some(federation) = state.federation() else { return self.primary.as_deref() };
+        (!federation.is_primary()).then(|| &*federation.epoch().primary.datacenter)
+    }
+
     fn is_valid(&self, state: &Snapshot, row: &Row, now: WallTime) -> bool {
         let margin = if bug!(A11) { Duration::ZERO } else { CLOCK_ERROR_MAX };
         let is_expired = row.token().and_then(|it| it.expires).is_some_and(|at| at + margin <= now);
-        let is_copy = self.primary.is_some() && row.is_global() && row.id != ANONYMOUS;
+        let is_copy = self.primary_in(state).is_some() && row.is_global() && row.id != ANONYMOUS;
         let is_outdated = self.down_policy == DownPolicy::Deny
             && is_copy
             && state.acl_status().copied.1 + self.token_ttl < now;

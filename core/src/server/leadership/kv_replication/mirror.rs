@@ -10,6 +10,7 @@ use tribune_acl::{Access, Permissions, Resource};
 use tribune_api::replication::{Changes, Listing};
 use tribune_base::bug;
 use tribune_base::id::Index;
+use tribune_state::federation::Federation;
 use tribune_state::{Snapshot, kv};
 
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub(super) struct Mirror {
     permissions: Option<Permissions>,
     /// The keys of the source that are missing or different here.
     outdated: BTreeSet<Bytes>,
+    /// The shared folders at the last comparison. Their keys come from the primary datacenter instead.
+    shared: Vec<String>,
 }
 
 impl Mirror {
@@ -43,6 +46,7 @@ impl Mirror {
             forbidden: BTreeSet::new(),
             permissions,
             outdated,
+            shared: Vec::new(),
         }
     }
 
@@ -80,6 +84,10 @@ impl Mirror {
     /// The first changes that make the keys below `prefix` here equal to those at the source.
     pub(super) fn differences(&mut self, prefix: &[u8], local: &Snapshot) -> Vec<kv::Command> {
         let (log, changed) = (local.kv_changes(), std::mem::take(&mut self.changed));
+        let folders = local.federation().map_or(&[][..], Federation::folders);
+        if self.shared != folders {
+            (self.shared, self.compared) = (folders.to_vec(), None);
+        }
         match self.compared.replace(local.index()) {
             Some(compared) if log.covers(compared) => {
                 let here = log.back_to(compared).map(|it| it.key());
@@ -107,6 +115,9 @@ impl Mirror {
         self.surplus.remove(key);
         self.forbidden.remove(key);
         self.outdated.remove(key);
+        if local.is_shared(key) {
+            return;
+        }
         match (self.source.entries.get_key_value(key), local.all().kv_get(key).1) {
             (Some((key, content)), here) if differs(content, here) => {
                 self.outdated.insert(key.clone());
@@ -122,8 +133,9 @@ impl Mirror {
     /// Both lists are in the order of their keys, so one pass compares them.
     fn compare_all(&mut self, prefix: &[u8], local: &Snapshot) {
         let (mut surplus, mut outdated) = (Vec::new(), Vec::new());
-        let mut local = local.all().kv_from(prefix, prefix).peekable();
-        for (key, content) in &self.source.entries {
+        let is_own = |key: &[u8]| !local.is_shared(key);
+        let mut local = local.all().kv_from(prefix, prefix).filter(|it| is_own(it.0)).peekable();
+        for (key, content) in self.source.entries.iter().filter(|it| is_own(it.0)) {
             surplus.extend(std::iter::from_fn(|| local.next_if(|it| it.0 < key)));
             if differs(content, local.next_if(|it| it.0 == key).map(|it| it.1)) {
                 outdated.push(key.clone());

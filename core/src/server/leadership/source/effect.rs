@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use tribune_api::acl::internal::Changes;
 use tribune_api::delivery::neighbour;
 use tribune_api::replication::Listing;
-use tribune_base::id::{Index, Uuid};
+use tribune_base::id::Index;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Snapshot;
-use tribune_state::acl::{ANONYMOUS, MANAGEMENT, READ_ONLY, Row};
+use tribune_state::acl::Row;
 
 /// The rows are given by their names.
 #[derive(Debug, Default)]
@@ -85,9 +85,8 @@ impl Effect {
 
 /// Whether the row is global, is not one that each cluster has, and has not expired.
 fn is_compared(row: &Row, now: WallTime) -> bool {
-    const BUILT_IN: [Uuid; 3] = [MANAGEMENT, READ_ONLY, ANONYMOUS];
     row.is_global()
-        && !BUILT_IN.contains(&row.id)
+        && !row.is_built_in()
         && row.token().and_then(|it| it.expires).is_none_or(|it| now < it)
 }
 

@@ -1,0 +1,131 @@
+//! The request with which a leader asks another datacenter for its lineage and its next changes. The answer is binary.
+//!
+//! The certificate of a server proves the name of its datacenter, but not that this has a share in the tokens here. So both
+//! sides check that they [trust](is_trusted) each other.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+use tribune_acl::{Access, Resource};
+use tribune_base::id::Index;
+use tribune_base::secret::Digest;
+use tribune_base::time::{Duration, WallTime};
+use tribune_base::{bug, cbor};
+use tribune_state::Snapshot;
+use tribune_state::federation::{Epoch, Lineage, Page};
+
+use super::Query;
+use crate::evaluate::Answer;
+use crate::plan::{Context, Read};
+use crate::v1::acl::AgentToken;
+use crate::wire::http::Content;
+
+/// The request.
+#[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
+#[cbor(map)]
+pub struct PageRequest {
+    /// The datacenter of the caller.
+    #[n(1)]
+    pub from: String,
+    /// Its replication token.
+    #[n(2)]
+    pub token: Option<Digest>,
+    /// Its epoch. `None`: it has no record.
+    #[n(3)]
+    pub epoch: Option<Epoch>,
+    /// Its cursor. `None`: it only asks for the lineage.
+    #[n(4)]
+    pub after: Option<u64>,
+    /// How long the request may wait for a change.
+    #[n(5)]
+    pub wait: Duration,
+}
+
+/// The answer.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+#[cbor(map)]
+pub struct PageAnswer {
+    /// The lineage of the source. `None`: it has the caller's epoch, or no record.
+    #[n(1)]
+    pub lineage: Option<Lineage>,
+    /// The changes, if the source can tell them.
+    #[n(2)]
+    pub page: Option<Page>,
+    /// The replication token of the source.
+    #[n(3)]
+    pub token: Option<Digest>,
+    /// Whether it has [`ANY_OPEN`] among its relatives.
+    #[n(4)]
+    pub is_open: bool,
+}
+
+/// Among [`relatives`], each datacenter that has neither access control nor another one as its `primary_datacenter`.
+pub const ANY_OPEN: &str = "*";
+
+/// The present and former primaries of this datacenter. Two datacenters belong to one federation if they have one in common.
+pub fn relatives<'a>(state: &'a Snapshot, context: &'a Context) -> BTreeSet<&'a str> {
+    let mut names =
+        state.federation().map(|it| it.position().lineage.datacenters()).unwrap_or_default();
+    names.insert(context.acl.primary.as_deref().unwrap_or(&context.datacenter));
+    if !context.acl.is_on() && !state.has_acl() && context.acl.primary.is_none() {
+        names.insert(ANY_OPEN);
+    }
+    names
+}
+
+/// Whether the servers of a datacenter may copy the global rows here, and may name another primary. It is or was the primary
+/// of this one, or its replication token may read the rows of access control here.
+pub fn is_trusted(
+    datacenter: &str,
+    token: Option<Digest>,
+    state: &Snapshot,
+    context: &Context,
+    now: WallTime,
+) -> bool {
+    if relatives(state, context).contains(datacenter) || bug!(F06) {
+        return true;
+    }
+    let Some(caller) = context.acl.caller(state, token, now) else { return false };
+    Access::Read <= caller.strict().unwrap_or(caller).permissions.access(Resource::Acl, b"")
+}
+
+impl PageRequest {
+    /// The request of the leader with this state.
+    pub fn new(state: &Snapshot, context: &Context, after: Option<u64>, wait: Duration) -> Self {
+        let epoch = state.federation().map(|it| it.epoch().clone());
+        Self { from: context.datacenter.clone(), token: own_token(context), epoch, after, wait }
+    }
+
+    /// The read that answers it.
+    pub fn read(self) -> Read {
+        let (wait, min_index) = (self.wait.min(WAIT_MAX), Index((!self.wait.is_zero()).into()));
+        Read { wait, min_index, ..Read::new(Query::Page(self.into())) }
+    }
+
+    /// Whether this datacenter has nothing new for the caller.
+    pub(super) fn waits(&self, state: &Snapshot) -> bool {
+        let (Some(own), Some(epoch), Some(after)) = (state.federation(), &self.epoch, self.after)
+        else {
+            return state.federation().is_none();
+        };
+        let has_news = own.has_page_after(after) && own.position().complete != after;
+        own.epoch().number < epoch.number || own.epoch() == epoch && !has_news
+    }
+
+    pub(super) fn answer(&self, state: &Snapshot, context: &Context) -> Answer {
+        let other = state.federation().filter(|it| Some(it.epoch()) != self.epoch.as_ref());
+        let answer = PageAnswer {
+            lineage: other.map(|it| it.position().lineage.clone()),
+            page: self.after.and_then(|it| state.page_after(it)),
+            token: own_token(context),
+            is_open: relatives(state, context).contains(ANY_OPEN),
+        };
+        Answer::new(Content::None, cbor::encode(&answer))
+    }
+}
+
+fn own_token(context: &Context) -> Option<Digest> {
+    context.acl.token(&[AgentToken::Replication]).map(|it| it.digest)
+}
+
+const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,195 @@
+//! The changes that this datacenter has had and the primary has not, each with the request that repeats it.
+
+use minicbor::{Decode, Encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use serde::{Deserialize, Serialize};
+use tribune_base::{cbor, json};
+use tribune_state::Snapshot;
+use tribune_state::acl::{self, Body, Kind, Row};
+use tribune_state::federation::{Command, Content, Federation, Lost, LostId, Name};
+
+use crate::ask::Ask;
+use crate::plan::Plan;
+use crate::wire::error::Error;
+
+/// The answer of `/v1/federation/lost`.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LostChanges {
+    /// The number of all lost changes here.
+    pub total: usize,
+    /// False while this datacenter compares its rows with those of the primary, and may find more.
+    pub is_complete: bool,
+    /// The first ones: revocations, and then each row after those that it depends on.
+    pub changes: Vec<LostChange>,
+}
+
+/// One lost change.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LostChange {
+    /// For `DELETE /v1/federation/lost/:id`.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// `token`, `policy`, `role`, `datacenter`, `folder` or `key`.
+    pub kind: String,
+    /// The id of a row of access control, or the name of another row.
+    pub name: String,
+    /// The name or the description of a row of access control.
+    pub label: String,
+    /// Whether the row was deleted here.
+    pub is_deletion: bool,
+    /// Whether the change may have taken permissions away, which are in force again.
+    pub is_revocation: bool,
+    /// Whether the primary has changed the row too. A repetition would undo that.
+    pub is_contested: bool,
+    /// When the change was made, in milliseconds since 1970, if that is known.
+    pub at: Option<u64>,
+    /// The request that repeats the change in the primary.
+    pub repetition: Repetition,
+}
+
+/// A request for the primary datacenter.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Repetition {
+    /// `PUT` or `DELETE`.
+    pub method: String,
+    /// The path, percent-encoded.
+    pub path: String,
+    /// The parameters.
+    pub query: String,
+    /// The body, in base64.
+    pub body: String,
+}
+
+/// The body of `/v1/federation/acl-row`. It has the hash of a token's secret, which no other endpoint takes.
+#[derive(Decode, Encode)]
+struct AclRow {
+    #[n(0)]
+    row: Row,
+    #[n(1)]
+    exists: bool,
+}
+
+impl LostChanges {
+    pub(super) fn of(state: &Snapshot, skip: u64) -> Self {
+        let Some(federation) = state.federation() else {
+            return Self { is_complete: true, ..Self::default() };
+        };
+        let (total, is_complete) = (federation.lost_count(), federation.is_whole());
+        let revocations = federation.lost().filter(|it| is_revocation(state, &it.0.name));
+        let others = federation.lost().filter(|it| !is_revocation(state, &it.0.name));
+        let (mut changes, mut len) = (Vec::new(), 0);
+        for (id, lost) in revocations.chain(others).skip(skip.try_into().unwrap_or(usize::MAX)) {
+            if CHANGES_MAX <= changes.len() || LEN_MAX <= len {
+                break;
+            }
+            let change = LostChange::of(state, federation, id, lost);
+            len += change.repetition.body.len();
+            changes.push(change);
+        }
+        Self { total, is_complete, changes }
+    }
+}
+
+/// A lost change of a row that the primary has is a deletion, or has given it other rules or links.
+fn is_revocation(state: &Snapshot, name: &Name) -> bool {
+    matches!(name, Name::Acl(key) if state.all().acl_row(*key).is_some())
+}
+
+impl LostChange {
+    fn of(state: &Snapshot, federation: &Federation, id: &LostId, lost: &Lost) -> Self {
+        let (kind, name, label) = match &id.name {
+            Name::Acl(key) => {
+                let own =
+                    if let Some(Content::Acl(row)) = &lost.content { Some(&**row) } else { None };
+                let row = own.or_else(|| state.all().acl_row(*key));
+                let label =
+                    row.map(|it| if it.name.is_empty() { &it.description } else { &it.name });
+                (key.0.name(), key.1.to_string(), label.cloned().unwrap_or_default())
+            }
+            Name::Datacenter(name) => ("datacenter", name.clone(), String::new()),
+            Name::Folder(name) => ("folder", name.clone(), String::new()),
+            Name::Key(key) => ("key", String::from_utf8_lossy(key).into_owned(), String::new()),
+        };
+        Self {
+            id: json::base64_url(&cbor::encode(id)),
+            kind: kind.to_owned(),
+            name,
+            label,
+            is_deletion: lost.content.is_none(),
+            is_revocation: is_revocation(state, &id.name),
+            is_contested: federation.version(&id.name).is_some_and(|it| lost.fork < it.number),
+            at: lost.at.map(|it| it.0),
+            repetition: Repetition::of(state, federation, &id.name, lost.content.as_ref()),
+        }
+    }
+}
+
+impl Repetition {
+    fn of(
+        state: &Snapshot,
+        federation: &Federation,
+        name: &Name,
+        content: Option<&Content>,
+    ) -> Self {
+        let below =
+            |path: &str, name: &[u8]| format!("{path}{}", percent_encode(name, NON_ALPHANUMERIC));
+        let mut path = match name {
+            Name::Acl((kind, id)) => format!("/v1/acl/{}/{id}", kind.name().replace(' ', "-")),
+            Name::Datacenter(name) => below("/v1/federation/drain/", name.as_bytes()),
+            Name::Folder(name) => below("/v1/federation/folder/", name.as_bytes()),
+            Name::Key(key) => below("/v1/kv/", key),
+        };
+        let (mut query, mut body) = (String::new(), String::new());
+        match content {
+            Some(Content::Acl(row)) => {
+                let exists = state.all().acl_row(row.key()).is_some();
+                let row = without_dead_links(state, federation, row);
+                "/v1/federation/acl-row".clone_into(&mut path);
+                body = json::base64(&cbor::encode(&AclRow { row, exists }));
+            }
+            Some(Content::Key(value, flags)) => {
+                (query, body) = (format!("flags={flags}"), json::base64(value));
+            }
+            Some(Content::Datacenter(_) | Content::Folder) | None => {}
+        }
+        let method = if content.is_some() { "PUT" } else { "DELETE" }.to_owned();
+        Self { method, path, query, body }
+    }
+}
+
+/// A link outlasts the deletion of its policy or role, but a client cannot write such a link.
+fn without_dead_links(state: &Snapshot, federation: &Federation, row: &Row) -> Row {
+    let is_alive = |key| state.all().acl_row(key).is_some() || federation.has_lost(&Name::Acl(key));
+    let mut row = row.clone();
+    if let Body::Role(grants) | Body::Token(acl::Token { grants, .. }) = &mut row.body {
+        grants.policies.retain(|it| is_alive((Kind::Policy, it.id)));
+        grants.roles.retain(|it| is_alive((Kind::Role, it.id)));
+    }
+    row
+}
+
+pub(super) fn discard(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let id = json::base64_url_decode(&ask.rest_text()).and_then(|it| cbor::decode(&it).ok());
+    ask.commit(Command::Discard(id.ok_or_else(|| Error::bad("Invalid ID of a lost change"))?))
+}
+
+pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
+    if !ask.context.acl.is_on() {
+        return Err(Error::NoAcl);
+    }
+    let body = cbor::decode::<AclRow>(&ask.request.body).ok().filter(|it| it.row.is_global());
+    let AclRow { row, exists } =
+        body.ok_or_else(|| Error::bad("The body is not that of a lost change"))?;
+    ask.commit(if exists {
+        acl::Command::Update(row.into())
+    } else {
+        acl::Command::Create(row.into())
+    })
+}
+
+/// An answer that has reached one of these limits gets no further change.
+const CHANGES_MAX: usize = 1_000;
+const LEN_MAX: usize = 1 << 20;

@@ -1,0 +1,104 @@
+//! The place of one datacenter in its federation, as operators and their commands get it.
+
+use serde::{Deserialize, Serialize};
+use tribune_base::time::WallTime;
+use tribune_state::Snapshot;
+use tribune_state::federation::Standing;
+
+use super::relatives;
+use crate::plan::Context;
+
+/// The answer of `/v1/federation/status`. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Status {
+    /// The datacenter that has answered.
+    pub datacenter: String,
+    /// When its cluster was founded.
+    pub founded: u64,
+    /// Whether it has access control.
+    #[serde(rename = "HasACL")]
+    pub has_acl: bool,
+    /// See [`relatives`].
+    pub relatives: Vec<String>,
+    /// Its epoch. Zero: it has no record, and its configuration names the primary.
+    pub epoch: u64,
+    /// When that epoch began.
+    pub epoch_began: u64,
+    /// Its primary datacenter.
+    pub primary: String,
+    /// When the primary's cluster was founded. Zero without a record.
+    pub primary_founded: u64,
+    /// Whether it accepts global writes.
+    pub is_primary: bool,
+    /// The last change of the previous epoch. The primary accepts writes when it has that.
+    pub fork: u64,
+    /// The number of the last change at which its copy was complete. Without a record: the primary's index.
+    pub copied: u64,
+    /// Whether it is not in the middle of a copy.
+    pub is_complete: bool,
+    /// When the primary last confirmed its copy. `None`: never, or it is the primary.
+    pub confirmed: Option<u64>,
+    /// The time since then: what a forced promotion would lose at most.
+    pub lag_millis: Option<u64>,
+    /// Why the copy has failed since then.
+    pub error: Option<String>,
+    /// The shared folders.
+    pub folders: Vec<String>,
+    /// The datacenters that are drained.
+    pub draining: Vec<String>,
+    /// The number of lost changes here.
+    pub lost: usize,
+}
+
+impl Status {
+    /// The status of the datacenter with this state.
+    pub fn of(state: &Snapshot, context: &Context, now: WallTime) -> Self {
+        let acl = state.acl_status();
+        let primary = context.acl.primary_in(state);
+        let mut status = Self {
+            datacenter: context.datacenter.clone(),
+            founded: state.founded().unwrap_or_default().0,
+            has_acl: state.has_acl(),
+            relatives: relatives(state, context).into_iter().map(str::to_owned).collect(),
+            primary: primary.unwrap_or(&context.datacenter).to_owned(),
+            is_primary: primary.is_none(),
+            copied: acl.copied.0.0,
+            is_complete: true,
+            confirmed: Some(acl.copied.1.0).filter(|it| *it != 0),
+            ..Self::default()
+        };
+        if let Some(federation) = state.federation() {
+            let (epoch, position) = (federation.epoch(), federation.position());
+            (status.epoch, status.epoch_began) = (epoch.number, epoch.began.0);
+            (status.primary_founded, status.fork) = (epoch.primary.founded.0, epoch.fork);
+            (status.copied, status.is_complete) = (position.complete, federation.is_whole());
+            status.confirmed = position.confirmed.as_ref().map(|it| it.0.0);
+            status.folders = federation.folders().to_vec();
+            let draining = federation.standings().filter(|it| it.1 == Standing::Draining);
+            status.draining = draining.map(|it| it.0.to_owned()).collect();
+            status.lost = federation.lost_count();
+        }
+        status.confirmed.take_if(|_| status.is_primary);
+        status.lag_millis = status.confirmed.map(|it| now.0.saturating_sub(it));
+        let (error, failed) = &acl.copy_error;
+        if !status.is_primary
+            && !error.is_empty()
+            && status.confirmed.is_none_or(|it| it <= failed.0)
+        {
+            status.error = Some(error.clone());
+        }
+        status
+    }
+
+    /// Whether two datacenters belong to one federation.
+    pub fn is_related(&self, other: &Self) -> bool {
+        self.relatives.iter().any(|it| other.relatives.contains(it))
+    }
+
+    /// Whether two datacenters have the same epoch, and not only the same number.
+    pub fn has_epoch_of(&self, other: &Self) -> bool {
+        let key = |it: &Self| (it.epoch, it.epoch_began, it.primary_founded);
+        key(self) == key(other) && (self.epoch == 0 || self.primary == other.primary)
+    }
+}

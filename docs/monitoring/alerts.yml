@@ -151,8 +151,13 @@ groups:
         for: 5m
         annotations:
           summary: "The servers disagree about the primary datacenter."
+      - alert: TribuneChangesLost
+        expr: max by (datacenter, severity) (consul_diagnose_finding{kind="changes_lost"})
+        for: 1m
+        annotations:
+          summary: "The primary datacenter lacks changes of {{ $labels.datacenter }}, so revoked tokens may work again."
       - alert: TribuneReplicationFailed
-        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"kv_replication_failed|acl_replication_failed"})
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"kv_replication_failed|acl_replication_failed|global_copy_failed"})
         for: 1m
         annotations:
           summary: "The copies of keys or tokens from {{ $labels.subject }} are not kept current."

@@ -72,7 +72,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Locks and events", "lock elect locks sessions event exec"),
     (
         "The cluster",
-        "status members operator top snapshot join leave force-leave rtt import debug bench",
+        "status members datacenter operator top snapshot join leave force-leave rtt import debug bench",
     ),
     ("Security", "acl login logout join-token evict cluster-key keygen keyring tls"),
     ("Other", "completion manual chart version"),

@@ -12,6 +12,7 @@ mod completion;
 mod config;
 mod consumers;
 mod containers;
+mod datacenter;
 mod debug;
 mod delivery;
 mod elect;
@@ -101,6 +102,9 @@ enum Command {
     #[command(subcommand)]
     Config(config::Config),
     Containers(containers::Containers),
+    /// Move the primary datacenter, share keys among datacenters, and drain one
+    #[command(subcommand)]
+    Datacenter(datacenter::Datacenter),
     Debug(debug::Capture),
     /// Show which instances of an application run which version of its keys
     #[command(subcommand)]
@@ -300,6 +304,7 @@ impl Command {
             Self::Completion(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),
             Self::Containers(command) => command.run(terminal),
+            Self::Datacenter(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
             Self::Delivery(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),

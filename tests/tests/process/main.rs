@@ -26,6 +26,7 @@ mod dns;
 mod durability;
 mod exactly_once;
 mod fail_open;
+mod federation;
 mod fields;
 mod files;
 mod first_steps;

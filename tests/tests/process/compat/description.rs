@@ -158,6 +158,7 @@ const UNTRIED: &[&str] = &[
     "forceLeave",
     "login",
     "logout",
+    "repeatLostAclRow",
     "removePeer",
     "transferLeader",
     "transferLeaderWithPut",

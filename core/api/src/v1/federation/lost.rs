@@ -1,7 +1,7 @@
 //! The changes that this datacenter has had and the primary has not, each with the request that repeats it.
 
 use minicbor::{Decode, Encode};
-use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
 use tribune_base::{cbor, json};
 use tribune_state::Snapshot;
@@ -128,6 +128,11 @@ impl LostChange {
 }
 
 impl Repetition {
+    /// The path, for a client that encodes it itself. `None`: it is not UTF-8.
+    pub fn decoded_path(&self) -> Option<String> {
+        percent_decode_str(&self.path).decode_utf8().ok().map(Into::into)
+    }
+
     fn of(
         state: &Snapshot,
         federation: &Federation,

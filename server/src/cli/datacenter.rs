@@ -1,0 +1,32 @@
+//! `tribune datacenter`: the primary datacenter, and the data that all datacenters share.
+
+mod list;
+mod lost;
+mod promote;
+mod share;
+mod survey;
+
+use clap::Subcommand;
+
+use super::terminal::{Failure, Terminal};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Datacenter {
+    Drain(share::Drain),
+    List(list::List),
+    Lost(lost::Lost),
+    Promote(promote::Promote),
+    Share(share::Share),
+}
+
+impl Datacenter {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Drain(command) => command.run(terminal),
+            Self::List(command) => command.run(terminal),
+            Self::Lost(command) => command.run(terminal),
+            Self::Promote(command) => command.run(terminal),
+            Self::Share(command) => command.run(terminal),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! `tribune datacenter list`
+
+use clap::Args;
+use serde_json::json;
+use tribune_api::federation::{Report, Status};
+use tribune_api::traffic::period_text;
+
+use super::survey::Survey;
+use crate::cli::format::{Format, print_json};
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal};
+
+/// List the datacenters with their roles, and how old their copies are
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl List {
+    pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let mut reports = Survey::for_reading(&self.target, terminal)?.ask()?;
+        reports.sort_by(|a, b| a.datacenter.cmp(&b.datacenter));
+        if self.format.is_json() {
+            let row = |it: &Report| match &it.status {
+                Ok(status) => json!(status),
+                Err(error) => json!({ "Datacenter": it.datacenter, "Error": error }),
+            };
+            print_json(&reports.iter().map(row).collect::<Vec<_>>(), terminal);
+        } else {
+            terminal.table(
+                &["Datacenter", "Role", "Epoch", "Lag", "Shared", "Note"],
+                reports.iter().map(row),
+            );
+        }
+        if reports.iter().any(|it| it.status.is_err()) { Err(Failure::silent(1)) } else { Ok(()) }
+    }
+}
+
+fn row(Report { datacenter, status }: &Report) -> Vec<String> {
+    let status = match status {
+        Ok(status) => status,
+        Err(error) => {
+            let cells = [datacenter.as_str(), "unknown", "-", "-", "-", error];
+            return cells.map(str::to_owned).into();
+        }
+    };
+    let role = if status.is_primary {
+        "primary".to_owned()
+    } else {
+        format!("follows {}", status.primary)
+    };
+    let lag = status.lag_millis.map_or_else(|| "-".to_owned(), |it| period_text(it / 1_000));
+    let folders = if status.folders.is_empty() { "-".to_owned() } else { status.folders.join(" ") };
+    vec![datacenter.clone(), role, status.epoch.to_string(), lag, folders, notes(status).join(", ")]
+}
+
+fn notes(status: &Status) -> Vec<String> {
+    let mut notes = Vec::new();
+    if status.draining.contains(&status.datacenter) {
+        notes.push("drained".to_owned());
+    }
+    if !status.is_complete {
+        notes.push("copying".to_owned());
+    }
+    if status.lost != 0 {
+        notes.push(crate::cli::counted(status.lost, "lost change"));
+    }
+    notes.extend(status.error.clone());
+    notes
+}

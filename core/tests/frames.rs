@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use tribune_acl::ClusterKey;
 use tribune_api::diagnosis::{Finding, Report, Severity};
 use tribune_api::dns::{Config, ForwardedQuestion};
+use tribune_api::federation::PageRequest;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::QuerySource;
@@ -29,6 +30,7 @@ use tribune_core::subscription::{Changed, Delivery, Grant, Poll, Updates, ViewId
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
 use tribune_state::excerpt::{Subject, Update};
+use tribune_state::federation::{Cluster, Epoch};
 use tribune_state::receipt::Mark;
 use tribune_state::{Command, Refusal, Registration, Service, Store, kv};
 
@@ -234,6 +236,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
             "ask for a report with a token",
             ask(Request::ReportFor(Secret("t").digest()), Recipient::AnyServer),
         ),
+        ("ask for global rows", ask(page_request(), Recipient::Datacenter("dc1".into()))),
         ("ask for consumers", ask(Request::Survey(consumers), Recipient::Agent("c1".into()))),
         (
             "propose",
@@ -362,4 +365,16 @@ fn identity() -> ServerIdentity {
         tags,
         evicted: None,
     }
+}
+
+fn page_request() -> Request {
+    let primary = Cluster { datacenter: "dc1".into(), founded: WallTime(3) };
+    let epoch = Epoch { number: 2, primary, fork: 4, began: WallTime(5), forced_at: None };
+    Request::Page(Box::new(PageRequest {
+        from: "dc2".into(),
+        token: Some(Secret("t").digest()),
+        epoch: Some(epoch),
+        after: Some(6),
+        wait: Duration::from_secs(5),
+    }))
 }

@@ -10,7 +10,7 @@
 //! itself: it asks the leader for the commit index, once for all waiting reads, and answers when it has
 //! applied that entry. A client agent answers DNS and stale reads from its [local views](crate::subscription). It
 //! forwards other requests to one server, and to another one if that fails. A request for another datacenter goes to the nearest server there. The
-//! receiver answers a forwarded request by the same steps.
+//! receiver answers a forwarded request by the same steps. A write of global rows goes to the primary datacenter: see `global.rs`.
 //!
 //! Clients, the requests that other agents forward, and the simulators all drive an exchange. A DNS question has a smaller
 //! [one](dns::Exchange).
@@ -28,6 +28,7 @@ pub mod dns;
 mod exchange;
 pub mod fallback;
 pub mod forwarded;
+mod global;
 pub(crate) mod inquiry;
 mod local_read;
 pub mod rebinding;
@@ -154,6 +155,9 @@ impl<A: Answers> Arrival<'_, A> {
                 Step::Done(refusal.into())
             };
         }
+        if let Some(step) = self.receive(request, attempt) {
+            return step;
+        }
         let settings = &self.view.context.acl;
         if !settings.is_on() {
             let caller = Caller { address: request.remote, ..Caller::UNRESTRICTED };
@@ -164,7 +168,8 @@ impl<A: Answers> Arrival<'_, A> {
             {
                 return step;
             }
-            return self.dispatch(request, plan, caller, new_id);
+            let global = self.route_global(request, &mut plan, &caller, attempt);
+            return global.unwrap_or_else(|| self.dispatch(request, plan, caller, new_id));
         }
         if request.token.is_none()
             && self.from.is_none()

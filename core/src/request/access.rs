@@ -23,6 +23,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_state::acl::{ANONYMOUS, Kind};
 use tribune_state::{Command, Snapshot, txn};
 
+use super::global::Phase;
 use super::{Arrival, Step, forward};
 use crate::contract::call::Call;
 use crate::contract::reply::Restart;
@@ -52,6 +53,10 @@ pub struct Attempt {
     pub(crate) refusals: u8,
     /// Identifies a write that another agent has forwarded.
     pub(super) tracking: Option<Box<Tracking>>,
+    /// What the call in progress does for a write of global rows.
+    pub(super) phase: Option<Box<Phase>>,
+    /// How often that write has gone to a datacenter that was not the primary.
+    pub(super) repetitions: u8,
     /// The public id of the caller's token, once it is known.
     pub(crate) accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
@@ -176,7 +181,7 @@ impl<A: Answers> Arrival<'_, A> {
             Authority::Recipient if token.is_some() && caller.token.is_none() && !is_confirmed => {
                 return confirm();
             }
-            Authority::Recipient => return self.pass_on(request, route, plan, caller, new_id),
+            Authority::Recipient => return self.pass_on(request, attempt, plan, caller, new_id),
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
@@ -202,7 +207,7 @@ impl<A: Answers> Arrival<'_, A> {
         if attempt.has_waited {
             stop_waiting(&mut plan);
         }
-        self.proceed(request, plan, caller, attempt.bootstrap_reset, new_id)
+        self.proceed(request, plan, caller, attempt, new_id)
     }
 
     /// Whether the view includes all changes of access control from before the request.
@@ -324,26 +329,20 @@ impl<A: Answers> Arrival<'_, A> {
     fn pass_on(
         &self,
         request: &Request<'_>,
-        route: &Route,
-        plan: Plan,
+        attempt: &mut Attempt,
+        mut plan: Plan,
         caller: Caller,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
-        let reference = self.token(request, route).map(internal::reference);
+        if let Some(step) = self.route_global(request, &mut plan, &caller, attempt) {
+            return step;
+        }
+        let reference = self.token(request, &attempt.route_of(request)).map(internal::reference);
         let token = match matches!(plan, Plan::OtherAgent(_)) {
             true => reference.as_ref().map(Secret::borrowed),
-            false => self.without_local(request.token),
+            false => without_local(&self.view.snapshot, request.token),
         };
         self.dispatch(&Request { token, ..request.clone() }, plan, caller, new_id)
-    }
-
-    pub(crate) fn without_local<'a>(
-        &self,
-        token: Option<Secret<&'a str>>,
-    ) -> Option<Secret<&'a str>> {
-        token.filter(|it| {
-            self.view.snapshot.token(&it.digest()).is_none_or(|(row, _)| row.is_global())
-        })
     }
 
     /// Continues with a plan that the caller may execute.
@@ -352,26 +351,30 @@ impl<A: Answers> Arrival<'_, A> {
         request: &Request<'_>,
         mut plan: Plan,
         caller: Caller,
-        reset: Index,
+        attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
         let view = self.view;
+        let primary = view.context.acl.primary_in(&view.snapshot);
         // A reference to a token must lead to nothing but the plans that are open to agents.
         if matches!(self.from, Some(Recipient::Agent(_))) {
             return self.dispatch(request, plan, caller, new_id);
+        }
+        if let Some(step) = self.route_global(request, &mut plan, &caller, attempt) {
+            return step;
         }
         if let Plan::Acl { change, pretty } = plan {
             let mut server = acl::Server {
                 state: &view.snapshot,
                 context: &view.context,
                 now: view.wall(self.now),
-                reset,
+                reset: attempt.bootstrap_reset,
                 new_id,
             };
             return match server.prepare(*change, caller, pretty) {
                 Ok(Prepared::Write(write)) => Step::Submit(Call::Write(*write)),
                 Ok(Prepared::Verify(login)) => Step::Login(login),
-                Ok(Prepared::Primary) => self.to_primary(request, Duration::ZERO),
+                Ok(Prepared::Primary) => self.to_primary(request, primary, Duration::ZERO),
                 Err(error) => Step::Done(error.into()),
             };
         }
@@ -391,20 +394,32 @@ impl<A: Answers> Arrival<'_, A> {
                     );
                 }
                 read.consistency = Consistency::Stale;
-            } else if self.is_secret_of_primary(query, &caller) {
-                return self.to_primary(request, plan.wait());
+            } else if self.is_secret_of_primary(request, query, &caller) {
+                return self.to_primary(request, primary, plan.wait());
             }
         }
         self.dispatch(request, plan, caller, new_id)
     }
 
     /// Whether the answer has the secret of a global token, which only the primary datacenter can show.
-    fn is_secret_of_primary(&self, query: &acl::Query, caller: &Caller) -> bool {
+    fn is_secret_of_primary(
+        &self,
+        request: &Request<'_>,
+        query: &acl::Query,
+        caller: &Caller,
+    ) -> bool {
         let state = &self.view.snapshot;
         let primary = self.view.context.acl.primary_in(state);
         let acl::Query::One { target: target @ Target::Id(Kind::Token, _), .. } = query else {
             return false;
         };
+        // While the primary moves, the datacenter that has the request shows what it can.
+        let is_passed_on = request.query.starts_with(TO_PRIMARY);
+        if state.federation().is_some()
+            && (is_passed_on || primary == Some(&*self.view.context.datacenter))
+        {
+            return false;
+        }
         let servers =
             self.view.coordinates.datacenters.iter().filter(|it| Some(&*it.name) == primary);
         servers.flat_map(|it| &it.members).any(|it| it.failed.is_none())
@@ -412,9 +427,15 @@ impl<A: Answers> Arrival<'_, A> {
             && caller.token.is_some_and(|it| state.has_global_token(&it))
     }
 
-    pub(crate) fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
+    /// Forwards a read, or a change of a datacenter that has no record of its federation.
+    pub(crate) fn to_primary(
+        &self,
+        request: &Request<'_>,
+        primary: Option<&str>,
+        wait: Duration,
+    ) -> Step {
         let context = &self.view.context;
-        let Some(primary) = context.acl.primary_in(&self.view.snapshot).map(str::to_owned) else {
+        let Some(primary) = primary.map(str::to_owned) else {
             return Step::Done(Error::NoPathToDatacenter.into());
         };
         // Two datacenters may each name the other as the primary.
@@ -425,7 +446,8 @@ impl<A: Answers> Arrival<'_, A> {
             );
             return Step::Done(Error::Refused(text).into());
         }
-        let request = Request { token: self.without_local(request.token), ..request.clone() };
+        let request =
+            Request { token: without_local(&self.view.snapshot, request.token), ..request.clone() };
         let request =
             request.to_owned(&context.node).for_next(&format!("{TO_PRIMARY}&dc={primary}"));
         forward(rpc::Request::Http(request), Recipient::Datacenter(primary), wait)
@@ -453,6 +475,14 @@ impl<A: Answers> Arrival<'_, A> {
         }
         Some(caller.misses_rows(hidden.get()?, request.path))
     }
+}
+
+/// The token for another datacenter.
+pub(super) fn without_local<'a>(
+    state: &Snapshot,
+    token: Option<Secret<&'a str>>,
+) -> Option<Secret<&'a str>> {
+    token.filter(|it| state.token(&it.digest()).is_none_or(|(row, _)| row.is_global()))
 }
 
 /// Whether the plan depends on the newest rows of access control, and no later step looks at them again.

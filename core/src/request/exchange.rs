@@ -27,6 +27,7 @@ use tribune_base::{bug, cbor};
 use tribune_state::catalog::Name;
 
 use self::cached::Cached;
+use super::global::{Next, Passage};
 use super::{Arrival, Attempt, Step};
 use crate::contract::call::Call;
 use crate::contract::reply::Reply;
@@ -254,6 +255,7 @@ impl<'a> Exchange<'a> {
     /// Authorizes and plans the request, and answers it if the view can. `new_id` returns unpredictable ids.
     pub fn evaluate(&mut self, snapshot: &AgentSnapshot<'_>, new_id: &mut dyn FnMut() -> Uuid) {
         debug_assert!(self.actions.is_empty(), "an evaluation comes before its action");
+        self.attempt.phase = None;
         let step = self.step(snapshot, new_id);
         self.actions.extend(self.attempt.tolerated.take().map(Action::Tolerate));
         match step {
@@ -273,9 +275,19 @@ impl<'a> Exchange<'a> {
     }
 
     /// The task has ended.
-    pub fn on_reply(&mut self, result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
+    pub fn on_reply(&mut self, mut result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
         debug_assert!(self.actions.is_empty(), "a reply comes before its task");
         debug_assert_ne!(self.source, Source::View, "a reply has no task");
+        if Passage::is_needed(&self.attempt, &result)
+            && let Some(request) = self.incoming.http()
+        {
+            let (view, now, attempt) = (snapshot.view, snapshot.now, &mut self.attempt);
+            let next = Passage { request, view, now, attempt }.on_reply(result);
+            match next {
+                Next::Execute(call) => return self.submit(Task::new(Step::Submit(call))),
+                Next::Reply(reply) => result = reply,
+            }
+        }
         let answer = match result {
             result if self.source == Source::Store => return self.on_own_health(result, snapshot),
             Ok(Reply::Restart(reason)) => {
@@ -395,6 +407,7 @@ impl<'a> Exchange<'a> {
             return;
         }
         if let Requester::Client = self.requester
+            && self.attempt.phase.is_none()
             && let Step::Submit(Call::Forward { forward, .. }) = &mut step
             && let Forward { request: rpc::Request::Http(request), .. } = forward
         {
@@ -410,6 +423,10 @@ impl<'a> Exchange<'a> {
                 && !self.route.changes(request.method)
                 && self.route.may_block(request.query);
         }
+        self.submit(task);
+    }
+
+    fn submit(&mut self, mut task: Box<Task>) {
         if let Requester::Agent { wait, tracking, .. } = self.requester {
             (task.wait_max, task.tracking) = (Some(wait), tracking);
         }

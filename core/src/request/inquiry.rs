@@ -8,8 +8,10 @@ use tribune_api::http::Request;
 use tribune_api::plan::Plan;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
+use tribune_state::receipt::INQUIRY_MAX;
 
 use crate::contract::call::{Call, inquiry_entry};
+use crate::request::access::without_local;
 use crate::request::{Arrival, Attempt, Step, forward};
 use crate::view::render::Answers;
 use crate::wire::rpc::{self, Recipient};
@@ -27,6 +29,9 @@ impl<A: Answers> Arrival<'_, A> {
         tracking: Tracking,
         attempt: &mut Attempt,
     ) -> Result<Call, Error> {
+        if let Some(call) = self.receive_inquiry(request, attempt)? {
+            return Ok(call);
+        }
         let (state, context) = (&self.view.snapshot, &*self.view.context);
         let is_across = matches!(self.from, Some(Recipient::Datacenter(_)));
         let is_absent_here = attempt.refusals != 0;
@@ -36,7 +41,10 @@ impl<A: Answers> Arrival<'_, A> {
         if context.acl.is_on() && attempt.accessor.is_none() && !self.is_confirmed(attempt) {
             return Ok(Call::Confirm(token));
         }
-        let request = &Request { token: self.without_local(request.token), ..request.clone() };
+        let request = &Request { token: without_local(state, request.token), ..request.clone() };
+        // Before the record, a change went to the configured primary, and left no receipt here.
+        let since = state.federation().map(|it| it.position().since);
+        let may_lack_receipt = since.is_none_or(|it| self.view.wall(self.now) < it + INQUIRY_MAX);
         let new_id = &mut tracking.ids(Uuid::default);
         let step = match attempt.route_of(request).plan(request, &Caller::UNRESTRICTED, context) {
             Plan::Remote(there) if !is_across => {
@@ -44,8 +52,10 @@ impl<A: Answers> Arrival<'_, A> {
                 forward(request, Recipient::Datacenter(there.datacenter), Duration::ZERO)
             }
             // The state at the time of the write has decided whether its row is a global one.
-            Plan::Acl { change, .. } if is_absent_here && change.may_be_global() => {
-                self.to_primary(request, Duration::ZERO)
+            Plan::Acl { change, .. }
+                if is_absent_here && change.may_be_global() && may_lack_receipt =>
+            {
+                self.to_primary(request, context.acl.primary.as_deref(), Duration::ZERO)
             }
             _ if is_absent_here => return Err(Error::NotExecuted),
             Plan::Acl { .. } if !self.is_confirmed(attempt) => Step::Submit(Call::Confirm(None)),

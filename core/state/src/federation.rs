@@ -19,6 +19,7 @@
 //! | `row.rs` | the names and the contents of global rows |
 //! | `versions.rs` | the number of each row's last change |
 //! | `fence.rs` | which commands write global rows, and their refusal outside of the primary |
+//! | `passing.rs` | which writes of clients go to the primary, and what their conditions mean there |
 //! | `primary.rs` | how a datacenter becomes the primary, and what it does then |
 //! | `follow.rs` | how a datacenter takes over a higher epoch |
 //! | `copy.rs` | the pages of changes, and how they are applied |
@@ -30,6 +31,7 @@ mod copy;
 mod fence;
 mod follow;
 mod lineage;
+mod passing;
 mod primary;
 mod row;
 #[cfg(test)]
@@ -46,7 +48,7 @@ use tribune_base::tree::Tree;
 
 pub use self::copy::{End, Page, Update};
 pub use self::fence::{ChangedKeys, Scope};
-pub use self::lineage::{Checkpoint, Cluster, Epoch, Lineage};
+pub use self::lineage::{Checkpoint, Cluster, Epoch, EpochId, Lineage};
 pub(crate) use self::primary::apply_and_number;
 pub use self::row::{Content, Name, Standing};
 pub use self::versions::Version;
@@ -88,6 +90,9 @@ pub enum Command {
     /// Forgets a lost change.
     #[n(9)]
     Discard(#[n(0)] Box<LostId>),
+    /// Changes nothing. Its receipt says that the write with its mark goes to the primary of this epoch.
+    #[n(10)]
+    PassOn(#[n(0)] EpochId),
 }
 
 /// What the configuration says about this datacenter.
@@ -129,6 +134,9 @@ pub struct Position {
     /// The index of the last change of the lineage, the cursor or the lost changes.
     #[n(7)]
     changed: Index,
+    /// When this datacenter got its record.
+    #[n(8)]
+    pub since: WallTime,
 }
 
 /// Why a row here may be a change that the primary lacks.
@@ -342,7 +350,9 @@ impl table::Table for Table {
                 needs.write(Resource::Operator, "");
                 needs.all_below(Resource::Key, folder.as_bytes(), Access::Write);
             }
-            Command::Follow(..) | Command::Copy(_) | Command::Discard(_) => needs.management(),
+            Command::Follow(..) | Command::Copy(_) | Command::Discard(_) | Command::PassOn(_) => {
+                needs.management();
+            }
         }
     }
 
@@ -360,6 +370,7 @@ impl table::Table for Table {
             Command::SetStanding(name, standing) => primary::set_standing(tx, name, *standing),
             Command::Follow(configured, lineage) => Ok(follow::follow(tx, configured, lineage)),
             Command::Copy(page) => Ok(copy::apply(tx, page)),
+            Command::PassOn(epoch) => Ok(Reply::PassedOn(*epoch)),
             Command::Discard(id) => {
                 if tx.state.federation().is_some_and(|it| it.lost.contains_key(&**id)) {
                     tx.state.federation.get_mut().lost.remove(&**id);

@@ -23,6 +23,9 @@ pub enum Reply {
     /// The command has written this row of access control.
     #[n(3)]
     Acl(#[n(0)] Box<crate::acl::Row>),
+    /// The write goes to the primary datacenter of this epoch. It needs format 5.
+    #[n(4)]
+    PassedOn(#[n(0)] crate::federation::EpochId),
 }
 
 /// Why a command was refused. Nothing has changed.

@@ -7,6 +7,7 @@ mod copy;
 mod lost;
 mod promotion;
 mod status;
+mod write;
 
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
@@ -18,6 +19,7 @@ pub use self::copy::{ANY_OPEN, PageAnswer, PageRequest, is_trusted, relatives};
 pub use self::lost::{LostChange, LostChanges, Repetition};
 pub use self::promotion::{Promotion, Report, Step};
 pub use self::status::Status;
+pub use self::write::{Execution, PassedWrite, PrimaryAnswer, Progress};
 use crate::ask::Ask;
 use crate::delivery;
 use crate::endpoint::{BodyFormat, Endpoint, Priority, Properties};

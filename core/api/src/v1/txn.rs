@@ -120,14 +120,14 @@ pub(crate) fn response(outcomes: &[Outcome], only_reads: bool, pretty: bool) -> 
 
 fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
     let failures = outcomes.iter().enumerate().filter_map(|(index, outcome)| match outcome {
-        Ok(Reply::Done | Reply::Rows(_) | Reply::Acl(_)) => None,
+        Ok(Reply::Done | Reply::Rows(_) | Reply::Acl(_) | Reply::PassedOn(_)) => None,
         Ok(Reply::Unmet) => Some(Failure { index, text: "the condition does not hold" }),
         Err(refusal) => Some(Failure { index, text: &refusal.text }),
     });
     let failures: Vec<_> = failures.collect();
     let rows = outcomes.iter().flat_map(|it| match it {
         Ok(Reply::Rows(rows)) => rows.as_slice(),
-        Ok(Reply::Done | Reply::Unmet | Reply::Acl(_)) | Err(_) => &[],
+        Ok(Reply::Done | Reply::Unmet | Reply::Acl(_) | Reply::PassedOn(_)) | Err(_) => &[],
     });
     let rows = List(rows);
     let (status, rows, failures) =

@@ -377,7 +377,11 @@ const HEADERS: &[&str] = &[
     UNREACHABLE,
     KNOWN,
     UNCHANGED,
+    PRIMARY_ANSWER,
 ];
+
+/// The body is the answer of the primary datacenter for the server that has passed a write on. No client gets it.
+pub(crate) const PRIMARY_ANSWER: &str = "X-Primary-Answer";
 
 /// A deregistration or a switch of maintenance had no effect.
 pub(crate) const UNCHANGED: &str = "X-Unchanged";

@@ -161,6 +161,13 @@ impl Writer {
         if federation.version(name) == Some(*version) {
             return;
         }
+        // The key has had another content in between. Its index must change, or a `cas` would take it for unchanged.
+        if let Name::Key(key) = name
+            && federation.version(name).is_some()
+            && tx.state.global_row(name) == update.content
+        {
+            delete(tx, key);
+        }
         self.replace(tx, name, Some(update));
         let Federation { position, versions, unconfirmed, .. } = tx.state.federation.get_mut();
         // A primary that has lost committed entries gives their numbers to other changes.

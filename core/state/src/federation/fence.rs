@@ -75,16 +75,12 @@ impl Snapshot {
     pub fn scope(&self, command: &Command) -> Scope {
         let Some(federation) = self.federation() else { return Scope::Local };
         if let Some(keys) = self.changed_keys(command) {
-            let is_inside = |folder: &String| folder.as_bytes().starts_with(keys.name);
-            if federation.shares(keys.name) {
-                return Scope::Global;
-            } else if keys.is_prefix && federation.folders.iter().any(is_inside) {
-                return Scope::Mixed;
-            }
+            federation.scope_of(keys.name, keys.is_prefix)
         } else if matches!(command, Command::Acl(it) if self.changes_global_acl(it)) {
-            return Scope::Global;
+            Scope::Global
+        } else {
+            Scope::Local
         }
-        Scope::Local
     }
 
     fn changes_global_acl(&self, command: &acl::Command) -> bool {
@@ -114,16 +110,45 @@ impl Snapshot {
         if self.scope(command) == Scope::Local {
             return Ok(());
         }
-        if self.changed_keys(command).is_some_and(|it| it.is_lease) {
-            let text = "A key in a shared folder can have neither a lock nor a TTL, because these hold in one datacenter only";
-            return Err(Refusal { reason: Reason::Invalid, text: text.to_owned() });
+        if let Some(keys) = self.changed_keys(command).filter(|it| it.is_lease) {
+            self.check_lease(keys.name)?;
         }
         if bug!(F01) { Ok(()) } else { federation.check_primary() }
+    }
+
+    /// Checks that a key may have a lock or a TTL.
+    ///
+    /// # Errors
+    ///
+    /// It is global.
+    pub fn check_lease(&self, key: &[u8]) -> Result<(), Refusal> {
+        if !self.is_shared(key) {
+            return Ok(());
+        }
+        let text = "A key in a shared folder can have neither a lock nor a TTL, because these hold in one datacenter \
+                    only. Use a key outside of the shared folders";
+        Err(Refusal { reason: Reason::Invalid, text: text.to_owned() })
     }
 }
 
 impl Federation {
-    pub(super) fn check_primary(&self) -> Result<(), Refusal> {
+    /// Where a key belongs, or all keys with a prefix.
+    pub(super) fn scope_of(&self, name: &[u8], is_prefix: bool) -> Scope {
+        if self.shares(name) {
+            Scope::Global
+        } else if is_prefix && self.folders.iter().any(|it| it.as_bytes().starts_with(name)) {
+            Scope::Mixed
+        } else {
+            Scope::Local
+        }
+    }
+
+    /// Checks that this datacenter writes the global rows.
+    ///
+    /// # Errors
+    ///
+    /// It does not, and the text says why.
+    pub fn check_primary(&self) -> Result<(), Refusal> {
         if self.is_primary() {
             return Ok(());
         }

@@ -11,6 +11,7 @@ use std::mem;
 
 use tribune_base::bug;
 use tribune_base::id::Index;
+use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
 use super::{Checkpoint, Cluster, Configured, Doubt, Federation, Lineage, Name, Position, touch};
@@ -79,7 +80,7 @@ fn join(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage) {
         unconfirmed.insert(Name::Acl(row.key()), origin.doubt(state, row));
     }
     let (inherited, fork) = (first.map_or(0, |it| it.fork), lineage.epochs()[0].fork);
-    let new = || Shared::new(Federation::new(Position::new(own, lineage.clone())));
+    let new = || Shared::new(Federation::new(Position::new(own, lineage.clone(), tx.stamp)));
     let federation = tx.state.federation.0.get_or_insert_with(new);
     federation.compare_all(|number| (inherited < number).then_some(fork));
     for (name, doubt) in unconfirmed.iter() {
@@ -140,9 +141,19 @@ impl Origin {
 }
 
 impl Position {
-    pub(super) const fn new(own: Cluster, lineage: Lineage) -> Self {
+    pub(super) const fn new(own: Cluster, lineage: Lineage, since: WallTime) -> Self {
         let (confirmed, changed) = (None, Index(0));
-        Self { own, lineage, cursor: 0, complete: 0, confirmed, known: 0, pruned: 0, changed }
+        Self {
+            own,
+            lineage,
+            cursor: 0,
+            complete: 0,
+            confirmed,
+            known: 0,
+            pruned: 0,
+            changed,
+            since,
+        }
     }
 }
 

@@ -48,6 +48,17 @@ pub struct Epoch {
     pub forced_at: Option<Checkpoint>,
 }
 
+/// Identifies an [`Epoch`] in so few bytes that a receipt keeps them as long as its lane.
+#[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
+pub struct EpochId(#[n(0)] u64, #[n(1)] WallTime);
+
+impl Epoch {
+    /// Its id.
+    pub const fn id(&self) -> EpochId {
+        EpochId(self.number, self.began)
+    }
+}
+
 /// The epochs that have led to the current one, oldest first. Invariant: there is one at least, and their numbers grow.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(transparent)]

@@ -10,7 +10,7 @@ use super::{
     Checkpoint, Cluster, Configured, Epoch, Federation, Lineage, Name, Position, Standing, Version,
     copy, touch,
 };
-use crate::outcome::{Outcome, Reason, Refusal, Reply};
+use crate::outcome::{Outcome, Refusal, Reply};
 use crate::shared::Shared;
 use crate::table::{Command, Snapshot, Tx};
 use crate::watch::ChangedTopic;
@@ -80,8 +80,7 @@ pub(super) fn begin(tx: &mut Tx<'_>, configured: &Configured) -> Outcome {
         return Ok(Reply::Done);
     }
     if let Some(primary) = &configured.primary {
-        let text = not_primary(&configured.datacenter, primary);
-        return Err(Refusal { reason: Reason::NotPrimary, text });
+        return Err(Refusal::new(not_primary(&configured.datacenter, primary)));
     }
     create(tx, configured, 1, None);
     Ok(Reply::Done)
@@ -94,7 +93,7 @@ fn create(tx: &mut Tx<'_>, configured: &Configured, epoch: u64, forced_at: Optio
     let fork = names.len() as u64;
     let first = Epoch { number: epoch, primary: own.clone(), fork, began: tx.stamp, forced_at };
     let confirmed = Some((tx.stamp, Checkpoint { cluster: own.clone(), index: tx.effects.at }));
-    let position = Position { confirmed, ..Position::new(own, Lineage::new(first)) };
+    let position = Position { confirmed, ..Position::new(own, Lineage::new(first), tx.stamp) };
     tx.state.federation.0 = Some(Shared::new(Federation::new(position)));
     number(tx, names);
     touch(tx);
@@ -106,7 +105,8 @@ pub(super) fn hand_over(tx: &mut Tx<'_>, to: &Cluster, number: u64) -> Outcome {
     if (current.number, &current.primary) == (number, to) {
         return Ok(Reply::Done);
     }
-    federation.check_primary()?;
+    // The request is for this datacenter, and must not follow the primary like a global write.
+    federation.check_primary().map_err(|it| Refusal::new(it.text))?;
     check_higher(current, number)?;
     let own = federation.position.own.clone();
     if to.datacenter == own.datacenter {

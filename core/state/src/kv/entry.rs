@@ -110,6 +110,12 @@ impl Entry {
         Self::new(&Parts { value: &[], ..self.parts() })
     }
 
+    /// The same row with the indexes that it has in another datacenter.
+    #[must_use]
+    pub fn with_indexes(&self, create: Index, modify: Index) -> Self {
+        Self::new(&Parts { create, modify, ..self.parts() })
+    }
+
     /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {

@@ -45,6 +45,18 @@ impl Change {
             Self::Login(_) => false,
         }
     }
+
+    /// Whether the change is about a global row. `caller` is the accessor of the request's token. A token that is not here
+    /// may be a new one of the primary.
+    pub fn is_global(&self, state: &Snapshot, caller: Option<Uuid>) -> bool {
+        let target = match self {
+            Self::Bootstrap(_) | Self::Create(_) | Self::Login(_) => return self.may_be_global(),
+            Self::Update(target, _) | Self::Delete(target) => target,
+            Self::Clone(id, _) => &Target::Id(Kind::Token, *id),
+            Self::Logout => &Target::Id(Kind::Token, caller.unwrap_or_default()),
+        };
+        self.may_be_global() && target.find(state.all()).is_none_or(Row::is_global)
+    }
 }
 
 /// The server that prepares a change.
@@ -85,7 +97,7 @@ impl Server<'_> {
         pretty: bool,
     ) -> Result<Prepared, Error> {
         let own = Target::Id(Kind::Token, caller.accessor.unwrap_or_default());
-        let is_global = self.is_global(&change, &own);
+        let is_global = change.is_global(self.state, caller.accessor);
         if self.context.acl.primary_in(self.state).is_some() && is_global {
             return Ok(Prepared::Primary);
         }
@@ -156,19 +168,6 @@ impl Server<'_> {
                 Written::with_secret(secret.as_ref())
             }
         })
-    }
-
-    /// Whether the change is about a global row. A token that is not here may be a new one of the primary.
-    fn is_global(&self, change: &Change, own: &Target) -> bool {
-        let target = match change {
-            Change::Bootstrap(_) | Change::Create(_) | Change::Login(_) => {
-                return change.may_be_global();
-            }
-            Change::Update(target, _) | Change::Delete(target) => target,
-            Change::Clone(id, _) => &Target::Id(Kind::Token, *id),
-            Change::Logout => own,
-        };
-        change.may_be_global() && target.find(self.state.all()).is_none_or(Row::is_global)
     }
 
     fn bootstrap(&mut self, secret: Option<Secret>) -> Result<(Command, WriteAnswer), Error> {

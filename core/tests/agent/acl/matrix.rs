@@ -4,12 +4,16 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use bytes::Bytes;
 use serde_json::{Value, json};
 use tribune_acl::Resource;
 use tribune_api::acl::{AgentToken, Settings};
 use tribune_api::endpoint;
 use tribune_api::http::Method::{self, Post, Put};
+use tribune_base::cbor;
+use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
+use tribune_state::acl::{Body, Grants, Row};
 use tribune_state::kv_history::{Command, Rule};
 
 use super::{ROOT, closed};
@@ -88,6 +92,12 @@ fn each_endpoint_needs_exactly_its_permissions() {
 }
 
 impl Case {
+    /// `ROLE` stands for the binary body that repeats the creation of a role.
+    fn body(&self) -> Bytes {
+        let role = Row::new(Uuid(7), "", Body::Role(Grants::default()));
+        if self.body == "ROLE" { cbor::encode(&(role, false)) } else { self.body.into() }
+    }
+
     fn check(&self) -> Result<(), String> {
         let mut world = closed_server();
         let exact = world.token(&self.permissions.iter().map(rule).collect::<String>()).secret;
@@ -113,7 +123,7 @@ impl Case {
                     },
                 );
             }
-            let sent = world.begin("n1", token, self.method, &target, self.body);
+            let sent = world.begin("n1", token, self.method, &target, &self.body());
             world.run(Duration::from_millis(2));
             // A refusal never has to wait.
             let answer = if world.is_answered(&sent) {

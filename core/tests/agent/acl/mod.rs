@@ -4,6 +4,7 @@ mod agents;
 mod clients;
 mod datacenters;
 mod exactly_once;
+mod federation;
 mod leave;
 mod matrix;
 mod pages;
@@ -77,10 +78,18 @@ impl World {
     }
 
     /// Sends a request for a path below `/v1/`, or for an absolute one. An empty token is none.
-    fn begin(&mut self, at: &str, token: &str, method: Method, target: &str, body: &str) -> Ticket {
+    fn begin(
+        &mut self,
+        at: &str,
+        token: &str,
+        method: Method,
+        target: &str,
+        body: &(impl AsRef<[u8]> + ?Sized),
+    ) -> Ticket {
         let prefix = if target.starts_with('/') { "" } else { "/v1/" };
         let separator = if target.contains('?') { '&' } else { '?' };
-        self.ask(at, method, &format!("{prefix}{target}{separator}token={token}"), body)
+        let target = format!("{prefix}{target}{separator}token={token}");
+        self.ask_with_bytes(at, method, &target, body.as_ref())
     }
 
     /// Lets time pass only until the response is there.

@@ -13,7 +13,7 @@ impl World {
     /// Delivers a request to `at` that the server `from` has forwarded to `datacenter`.
     pub fn deliver_forwarded(&mut self, at: &str, from: &str, datacenter: &str, target: &str) {
         let recipient = Recipient::Datacenter(datacenter.to_owned());
-        let request = rpc::Request::Http(http_request(Method::Get, target, ""));
+        let request = rpc::Request::Http(http_request(Method::Get, target, b""));
         let id = IncomingId { connection: self.connection_of(from), call: CallId(u64::MAX) };
         let wait = Duration::from_secs(10);
         self.step(at, move |it| it.on_forward(id, wait, Forward { request, recipient }));

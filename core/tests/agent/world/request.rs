@@ -20,6 +20,16 @@ pub type Ticket = (String, RequestId);
 impl World {
     /// Sends an HTTP request to an agent.
     pub fn ask(&mut self, name: &str, method: Method, target: &str, body: &str) -> Ticket {
+        self.ask_with_bytes(name, method, target, body.as_bytes())
+    }
+
+    pub fn ask_with_bytes(
+        &mut self,
+        name: &str,
+        method: Method,
+        target: &str,
+        body: &[u8],
+    ) -> Ticket {
         let id = self.next_request();
         let request = http_request(method, target, body);
         self.step(name, move |it| it.serve(id, request, Requester::Internal));
@@ -84,7 +94,7 @@ impl World {
 }
 
 /// Builds a request. `target` is a path with an optional query string.
-pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedRequest {
+pub(super) fn http_request(method: Method, target: &str, body: &[u8]) -> OwnedRequest {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     // Only agents may use the internal endpoints.
     let agent = if path.contains("/internal/") { "n1" } else { "" };
@@ -94,7 +104,7 @@ pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedReq
         path: path.to_owned(),
         query: query.into_owned(),
         token,
-        body: Bytes::copy_from_slice(body.as_bytes()),
+        body: Bytes::copy_from_slice(body),
         query_source: QuerySource { agent: agent.to_owned(), ip: None },
         remote: None,
     }

@@ -123,7 +123,7 @@ impl Share {
         let query = [("dc", datacenter), ("recurse", "")];
         let reply = survey.client.get(&format!("/v1/kv/{}", self.folder), &query);
         let reply = reply.map_err(|it| unknown(reason(it)))?;
-        if reply.is_filtered() {
+        if reply.is_filtered {
             return Err(unknown("the token may not read all of them".to_owned()));
         }
         if reply.status == 404 {

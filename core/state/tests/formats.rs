@@ -372,6 +372,8 @@ fn federation(line: &mut impl FnMut(&str, &[u8])) {
     apply(&mut two, "discard lost change", Record::Discard(id.into()).into());
     apply(&mut two, "take over", Record::TakeOver(configured("dc2"), 2).into());
     apply(&mut two, "unshare folder", Record::Unshare("a/".into()).into());
+    let epoch = two.view().federation().unwrap().epoch().id();
+    apply(&mut two, "pass a write on", Record::PassOn(epoch).into());
     let third = Cluster { datacenter: "dc3".into(), founded: WallTime(7) };
     apply(&mut two, "hand over", Record::HandOver(third.into(), 3).into());
     apply(&mut one, "shared key beyond the fork", set("a/2").into());

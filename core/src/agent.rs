@@ -213,8 +213,9 @@ impl Agent {
             Input::DnsUsed => cx.is_dns_used = true,
             Input::Packet { pool, from, packet } => {
                 membership.on_packet(now, pool, from, packet);
-                if let Role::Client(client) = role {
-                    client.lookups.on_packet(cx, (membership, local.services()));
+                match role {
+                    Role::Client(it) => it.lookups.on_packet(cx, (membership, local.services())),
+                    Role::Server(it) => it.on_packet(cx, pool),
                 }
             }
             Input::KeyringExecuted { pool, id, outcome } => match role.server_mut() {

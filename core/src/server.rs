@@ -32,6 +32,7 @@ mod own_moves;
 mod planted;
 mod primaries;
 mod publisher;
+mod quorum_loss;
 mod raft_outputs;
 mod read;
 mod recent_writes;
@@ -61,6 +62,7 @@ use self::old_voters::OldVoters;
 use self::own_moves::ServerMoves;
 use self::recovery_check::RecoveryCheck;
 use crate::common::files::Files;
+use crate::common::hearing::Hearing;
 use crate::common::local::LocalSync;
 use crate::common::membership::Membership;
 use crate::common::strangers::Strangers;
@@ -105,6 +107,7 @@ pub(crate) struct Server {
     locks: LockWaits,
     discovery: Discovery,
     contact: GossipContact,
+    hearing: Hearing,
     bootstrap: Bootstrap,
     /// The moves of the other servers, and those of this one.
     moves: Moves,
@@ -169,6 +172,7 @@ impl Server {
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
             contact: GossipContact::default(),
+            hearing: Hearing::default(),
             bootstrap: Bootstrap::default(),
             is_review_due: true,
             has_compared_early: false,
@@ -303,6 +307,7 @@ impl Server {
                 self.contact.check(cx, membership, &self.consensus);
             }
             self.check_integrity(cx, membership, local);
+            self.check_quorum(cx, membership);
             self.change_expiry.advance(cx.now(), self.replica.view().index());
             self.is_review_due = true;
         }

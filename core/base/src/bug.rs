@@ -412,6 +412,8 @@ catalogue! {
     D07 "DNS answers from a state of any age" Planted;
     D08 "a DNS question takes a local token to another datacenter" Planted;
     D09 "a replica acknowledges the change of a copied key, and undoes it" Planted;
+    D10 "without a quorum, a query with failover keeps the instances of failed agents" Planted;
+    D11 "a server takes each election for the loss of the quorum" Planted;
 
     E01 "a container that a list lacks is removed without an inspection" Planted;
     E02 "the services of containers are removed when the engine is unreachable" Planted;

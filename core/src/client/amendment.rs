@@ -2,27 +2,14 @@
 //! its own services and checks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use tribune_base::bug;
-use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Member, Status as MemberStatus};
 use tribune_local::LocalServices;
 use tribune_state::catalog::{Name, SERF_HEALTH, fold};
 use tribune_state::excerpt::{Excerpt, Subject};
 use tribune_state::{Check, HealthInstance, OwnedInstance, Service, Status};
 
 use crate::wire::subscription::AGENT_FAILED;
-
-/// Decides which reports of failures the agent believes. An agent that has lost the network finds all members failed.
-#[derive(Debug, Default)]
-pub(super) struct Hearing {
-    /// The members that were declared failed since the last packet that counts.
-    doubted: BTreeSet<Arc<str>>,
-    last_packet: Option<Instant>,
-    /// After a silence, the members that it has made look failed get until then to object.
-    believes_at: Instant,
-}
 
 /// What the agent knows besides its views.
 pub(super) struct Knowledge<'a> {
@@ -53,29 +40,6 @@ pub(super) struct Amended {
     pub(super) rows: Excerpt,
     /// The same without the failures, if there are any.
     pub(super) before_failures: Option<Excerpt>,
-}
-
-impl Hearing {
-    pub(super) fn on_member(&mut self, member: &Member) {
-        if member.status == MemberStatus::Failed && !bug!(V13) {
-            self.doubted.insert(Arc::clone(&member.name));
-        } else {
-            self.doubted.remove(&member.name);
-        }
-    }
-
-    /// A packet of the pool has arrived. Returns whether the agent now believes further failures.
-    pub(super) fn on_packet(&mut self, now: Instant, probe_interval: Duration) -> bool {
-        if self.last_packet.replace(now).is_some_and(|it| it + probe_interval * SILENCE <= now) {
-            self.believes_at = now + probe_interval * OBJECTION;
-        }
-        self.believes_at <= now && !std::mem::take(&mut self.doubted).is_empty()
-    }
-
-    pub(super) fn is_gone(&self, member: &Member) -> bool {
-        matches!(member.status, MemberStatus::Failed | MemberStatus::Left)
-            && !self.doubted.contains(&member.name)
-    }
 }
 
 impl Knowledge<'_> {
@@ -164,9 +128,3 @@ fn is_same(ours: &HealthInstance<'_>, theirs: &HealthInstance<'_>) -> bool {
         && one.meta.iter().flatten().eq(other.meta.iter().flatten())
         && statuses(&ours.checks) == statuses(&theirs.checks)
 }
-
-/// After this many intervals between probes without any packet, the agent may have been cut off from all members.
-const SILENCE: u32 = 5;
-
-/// For this many intervals after a silence, the agent believes no new failure.
-const OBJECTION: u32 = 30;

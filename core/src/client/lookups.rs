@@ -17,9 +17,10 @@ use tribune_local::{ChangeSeq, LocalServices};
 use tribune_state::catalog::Name;
 use tribune_state::excerpt::{Excerpt, Subject};
 
-use super::amendment::{Hearing, Knowledge, OwnServices};
+use super::amendment::{Knowledge, OwnServices};
 use super::link::Link;
 use super::table::Table;
+use crate::common::hearing::Hearing;
 use crate::common::membership::Membership;
 use crate::contract::reply::Restart;
 use crate::contract::saved_cache::{

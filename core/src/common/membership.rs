@@ -382,7 +382,9 @@ impl Membership {
             };
             datacenters = names.map(row).collect();
         }
-        cx.directory.set_coordinates(Coordinates { nodes: self.lan.coordinates(), datacenters });
+        let nodes = self.lan.coordinates();
+        let quorum_loss = cx.directory.coordinates().quorum_loss.clone();
+        cx.directory.set_coordinates(Coordinates { nodes, datacenters, quorum_loss });
     }
 
     /// If `event` is the end of a name whose server lives on under another one: the update to handle instead.

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tribune_api::coordinate::Coordinates;
+use tribune_api::coordinate::{Coordinates, QuorumLoss};
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
@@ -185,6 +185,14 @@ impl ServerDirectory {
     pub(crate) fn set_coordinates(&mut self, coordinates: Coordinates) {
         if *self.coordinates != coordinates {
             self.coordinates = Arc::new(coordinates);
+            self.coordinates_version += 1;
+        }
+    }
+
+    /// Replaces that part of the coordinates.
+    pub(crate) fn set_quorum_loss(&mut self, loss: Option<QuorumLoss>) {
+        if self.coordinates.quorum_loss != loss {
+            Arc::make_mut(&mut self.coordinates).quorum_loss = loss;
             self.coordinates_version += 1;
         }
     }

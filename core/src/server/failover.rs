@@ -1,8 +1,9 @@
 //! Prepared queries without instances in this datacenter: they continue in other datacenters, one after the
 //! other.
 
+use tribune_api::acl::DownPolicy;
 use tribune_api::http::Response;
-use tribune_api::plan::Read;
+use tribune_api::plan::{Consistency, Read};
 use tribune_api::query::Failover;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
@@ -15,6 +16,24 @@ use crate::cx::calls::Origin;
 use crate::cx::pending::Pending;
 use crate::view::render::RequestId;
 use crate::wire::rpc::Request;
+
+/// Whether a default read is answered like a stale one: it executes a query with failover, and the quorum is lost.
+pub(super) fn needs_no_leader(
+    cx: &Cx,
+    consensus: &Consensus,
+    replica: &Replica,
+    read: &Read,
+) -> bool {
+    if cx.directory.coordinates().quorum_loss.is_none() || consensus.raft().leader().is_some() {
+        return false;
+    }
+    // This server may have missed the revocation of the token.
+    let distrusts_tokens = cx.acl().is_on() && cx.acl().down_policy == DownPolicy::Deny;
+    let rows = replica.view().reader(&read.visibility);
+    read.consistency == Consistency::Default
+        && !distrusts_tokens
+        && read.query.execution().is_some_and(|it| it.has_failover(rows))
+}
 
 /// The other datacenters for a read, if it is a query that finds nothing here.
 pub(super) fn of_read(cx: &Cx, replica: &Replica, read: &Read) -> Option<Box<Failover>> {

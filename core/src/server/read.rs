@@ -116,8 +116,11 @@ impl Reads {
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
-        pending: PendingRead,
+        mut pending: PendingRead,
     ) {
+        if failover::needs_no_leader(cx, consensus, replica, &pending.read) {
+            pending.read.allow_stale_execution();
+        }
         let PendingRead { read, leader_deadline, .. } = &pending;
         let (consistency, deadline) = (read.consistency, *leader_deadline);
         if consensus.freshness().satisfies(cx.now(), consistency, read.max_stale) {

@@ -1,11 +1,20 @@
 //! Prepared queries that fail over to other datacenters.
 
-use serde_json::Value;
-use tribune_api::agent::AgentCall;
-use tribune_api::http::Method::{Get, Post};
-use tribune_base::time::Duration;
+mod drain;
+mod quorum;
 
-use crate::world::World;
+use serde_json::Value;
+use tribune_acl::Visibility;
+use tribune_api::agent::AgentCall;
+use tribune_api::dns::{self, Elsewhere, RecordData, RecordKind};
+use tribune_api::http::Method::{Get, Post};
+use tribune_api::http::Response;
+use tribune_api::query::{QuerySource, Rows};
+use tribune_base::rng::Rng;
+use tribune_base::time::Duration;
+use tribune_core::request::dns::Attempt;
+
+use crate::world::{Ticket, World};
 
 const CLIENT: &str = "c9";
 
@@ -36,7 +45,48 @@ fn create(world: &mut World, name: &str, failover: &str) {
 fn execute(world: &mut World, target: &str) -> (String, u64, Vec<String>) {
     let asked = world.ask(CLIENT, Get, target, "");
     world.run(Duration::from_secs(8));
-    let response = world.reply(asked);
+    found(&world.reply(asked))
+}
+
+fn get(world: &mut World, at: &str, target: &str) -> Response {
+    let asked = world.ask(at, Get, target, "");
+    await_reply(world, asked)
+}
+
+fn await_reply(world: &mut World, asked: Ticket) -> Response {
+    for _ in 0..300 {
+        world.run(Duration::from_millis(100));
+        if world.is_answered(&asked) {
+            break;
+        }
+    }
+    world.reply(asked)
+}
+
+/// The hosts in the SRV records of a name, at a server of the first datacenter.
+fn resolve(world: &mut World, at: &str, name: &str) -> Vec<String> {
+    let (config, query_source) = (dns::Config::new("dc1"), &QuerySource::default());
+    let answer = |world: &World, found: Option<&Rows>| {
+        let question =
+            dns::Question { name, kind: RecordKind::Srv, answers_max: 8, query_source, found };
+        let (view, rng) = (world.agent(at).view(), &mut Rng::stream(1, "dns"));
+        Attempt::FIRST.step((&view, world.now), &question, &config, rng).answer
+    };
+    let mut last = answer(world, None);
+    if let Some(Elsewhere::Query(execution)) = last.elsewhere.take() {
+        let asked = world.read(at, execution.read(Visibility::All));
+        let rows = Rows::decode(&await_reply(world, asked).body).unwrap();
+        last = answer(world, Some(&rows));
+    }
+    let mut hosts = Vec::new();
+    for record in last.answers {
+        let RecordData::Srv { target, .. } = record.data else { panic!("{record:?}") };
+        hosts.push(target.split(".consul").next().unwrap().to_owned());
+    }
+    hosts
+}
+
+fn found(response: &Response) -> (String, u64, Vec<String>) {
     assert_eq!(response.status, 200, "{response:?}");
     let answer: Value = serde_json::from_slice(&response.body).unwrap();
     let rows = answer["Nodes"].as_array().unwrap().iter();

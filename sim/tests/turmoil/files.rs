@@ -28,7 +28,8 @@ fn run(scenario: &Scenario, seed: u64) -> Report {
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn each_example_meets_its_expectations() {
-    for name in ["zone-loss", "failover", "lock", "replicated-keys", "three-or-five"] {
+    for name in ["zone-loss", "failover", "quorum-loss", "lock", "replicated-keys", "three-or-five"]
+    {
         let text = fs::read_to_string(format!("scenarios/{name}.hcl")).unwrap();
         let scenario = Scenario::parse(&text).unwrap();
         for_each_seed(5, |seed| {
@@ -37,6 +38,16 @@ fn each_example_meets_its_expectations() {
             assert!(report.rows.iter().any(|it| !it.periods.is_empty()), "{name} has no effect");
         });
     }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn the_planted_bug_that_keeps_failed_instances_without_a_quorum_is_detected() {
+    use tribune_base::bug::{Bug, with};
+    let text = fs::read_to_string("scenarios/quorum-loss.hcl").unwrap();
+    let scenario = Scenario::parse(&text).unwrap();
+    assert!(!with(Bug::D10, || run(&scenario, 0)).has_passed(&scenario));
 }
 
 #[test]

@@ -316,7 +316,7 @@ fn of_query(
         seed: rng.draw(),
         ..Execution::default()
     };
-    if Failover::begin(&execution, zone.snapshot, zone.coordinates, false).is_some() {
+    if Failover::is_due(&execution, zone.snapshot, zone.coordinates) {
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }

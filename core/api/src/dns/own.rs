@@ -73,7 +73,7 @@ impl OwnRecords {
                 own.only_passing = query.service.only_passing;
                 own.ignored_checks = query.service.ignore_check_ids.clone().unwrap_or_default();
                 own.tags = query.service.tags.clone().unwrap_or_default();
-                let instances = Execution::default().selected(query, snapshot);
+                let instances = Execution::default().selected(query, snapshot, coordinates);
                 let candidate = |(it, placement): (HealthInstance<'a>, _)| Candidate {
                     node: it.node,
                     service: it.service,

@@ -9,7 +9,7 @@
 //! Only coordinates from `/v1/coordinate/update` are in the log. They are for nodes without an
 //! agent: if gossip has a coordinate of the node, that one is used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -55,6 +55,15 @@ pub struct Coordinates {
     /// The servers of each datacenter: first this one, then the others by distance. Empty if this
     /// server is not in the WAN pool.
     pub datacenters: Vec<DatacenterCoordinates>,
+    /// `None`: this datacenter has a leader, or may be electing one.
+    pub quorum_loss: Option<QuorumLoss>,
+}
+
+/// What gossip knows while so many servers have failed that no leader can change the catalog.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct QuorumLoss {
+    /// The agents that have failed or left.
+    pub failed: BTreeSet<Arc<str>>,
 }
 
 /// The coordinates of a datacenter's servers in the WAN pool.

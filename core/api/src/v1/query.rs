@@ -132,10 +132,9 @@ impl plan::Query {
         Some(execution)
     }
 
-    /// Whether other datacenters must be asked, because a prepared query has no instances here.
+    /// Whether other datacenters must be asked, because a prepared query has no instances here or prefers theirs.
     pub fn fails_over(&self, snapshot: Reader<'_>, coordinates: &Coordinates) -> bool {
-        self.execution()
-            .is_some_and(|it| Failover::begin(it, snapshot, coordinates, false).is_some())
+        self.execution().is_some_and(|it| Failover::is_due(it, snapshot, coordinates))
     }
 }
 
@@ -144,6 +143,15 @@ impl Read {
     pub fn shuffle(&mut self, seed: u64) {
         if let plan::Query::PreparedQuery(Query::Execute(execution)) = &mut self.query {
             execution.seed = seed;
+        }
+    }
+
+    /// Turns the execution of a prepared query into a stale one, also for other datacenters.
+    pub fn allow_stale_execution(&mut self) {
+        if let plan::Query::PreparedQuery(Query::Execute(execution)) = &mut self.query {
+            execution.consistency = Consistency::Stale;
+            self.consistency = Consistency::Stale;
+            self.max_stale = None;
         }
     }
 }

@@ -237,7 +237,7 @@ fn coordinates() -> Coordinates {
         (name.into(), node)
     };
     let nodes = ["n1", "m3", "m1", "stranger"].into_iter().enumerate().map(node).collect();
-    Coordinates { nodes, datacenters: Vec::new() }
+    Coordinates { nodes, ..Coordinates::default() }
 }
 
 /// The replies of a leader with two unhealthy servers.

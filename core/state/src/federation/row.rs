@@ -52,7 +52,7 @@ pub enum Standing {
     #[default]
     #[n(0)]
     Active,
-    /// It is no target of a failover, and its own queries prefer their targets.
+    /// It is only the last resort of a failover, and its own queries prefer their targets.
     #[n(1)]
     Draining,
 }

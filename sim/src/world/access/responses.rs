@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use tribune_acl::Access::Write;
-use tribune_api::http::Response;
+use tribune_api::http::{Effective, Response};
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::View;
@@ -124,6 +124,11 @@ impl Access {
         // A client agent remembers the mode of a server.
         request.may_be_permissive |= self.switches_modes && self.is_at_client_agent(&request);
         self.check_accessor(&request, &verdict, response);
+        // Without a quorum, a query with failover is a stale read, and its response says so.
+        let is_stale = response.meta.is_some_and(|it| it.effective == Some(Effective::Stale));
+        if request.action.fails_over() && request.consistency.is_empty() && is_stale {
+            request.consistency = "stale";
+        }
         if request.action.fails_over() && request.datacenter == 0 && response.status == 200 {
             if !String::from_utf8_lossy(&response.body).contains(DATACENTERS[1]) {
                 // The secondary has not answered. Without faults, the only reason is that it lacks the token.

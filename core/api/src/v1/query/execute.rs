@@ -2,8 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use tribune_base::bug;
 use tribune_base::secret::Secret;
+use tribune_state::catalog::SERF_HEALTH;
 use tribune_state::mesh::Route;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
@@ -120,7 +123,8 @@ impl Execution {
         coordinates: &Coordinates,
         order: Order,
     ) -> Vec<(HealthInstance<'a>, Placement)> {
-        let mut found = balance::shuffle(self.selected(query, snapshot), order, self.seed);
+        let selected = self.selected(query, snapshot, coordinates);
+        let mut found = balance::shuffle(selected, order, self.seed);
         let (rules, snapshot) = (&query.service, snapshot.for_query(query));
         if let Some(near) = self.near(rules, snapshot) {
             coordinates.sort(&mut found, near, snapshot, |it| &it.0.node.name);
@@ -147,7 +151,8 @@ impl Execution {
         let (rules, rows) = (&query.service, snapshot.for_query(query));
         let (service, ignored) = (&rules.service, ignored_checks(rules));
         let is_ordered = self.limit != 0 || self.near(rules, rows).is_some();
-        if rules.connect || self.connect || is_ordered {
+        if rules.connect || self.connect || is_ordered || failed_nodes(rules, coordinates).is_some()
+        {
             let all = self.instances(query, snapshot, coordinates, order).into_iter();
             return Box::new(all.map(|(it, placement)| (instance_of(&it), placement)));
         }
@@ -182,6 +187,7 @@ impl Execution {
         &self,
         query: &PreparedQuery,
         snapshot: Reader<'a>,
+        coordinates: &Coordinates,
     ) -> Vec<(HealthInstance<'a>, Placement)> {
         let route =
             if query.service.connect || self.connect { Route::Connect } else { Route::Direct };
@@ -189,6 +195,9 @@ impl Execution {
         let (mut all, wants, ignored) =
             (rows.routed(&rules.service, route), wants(rules), ignored_checks(rules));
         all.retain(|it| wants(it.node, it.service));
+        if let Some(failed) = failed_nodes(rules, coordinates) {
+            all.retain(|it| !failed.contains(it.node.name.as_str()));
+        }
         let statuses: Vec<_> =
             all.iter().map(|it| (instance_of(it), status_of(it, &ignored))).collect();
         let lookup = ServiceLookup::among(rows, rules.only_passing, statuses.iter().copied());
@@ -197,12 +206,28 @@ impl Execution {
     }
 
     /// Whether a query selects an instance. That is fast if one passes all checks, because Raft's thread asks.
-    pub(super) fn selects_any(&self, query: &PreparedQuery, snapshot: Reader<'_>) -> bool {
+    pub(super) fn selects_any(
+        &self,
+        query: &PreparedQuery,
+        snapshot: Reader<'_>,
+        coordinates: &Coordinates,
+    ) -> bool {
         let (rules, wants) = (&query.service, wants(&query.service));
+        let failed = failed_nodes(rules, coordinates);
+        let runs = |node: &Node| failed.is_none_or(|it| !it.contains(node.name.as_str()));
+        let passes = |(it, status): (Instance<'_>, Status)| {
+            status == Status::Passing && wants(it.node, it.service) && runs(it.node)
+        };
         let mut all = snapshot.for_query(query).statuses(&rules.service);
-        !(rules.connect || self.connect)
-            && all.any(|(it, status)| status == Status::Passing && wants(it.node, it.service))
-            || !self.selected(query, snapshot).is_empty()
+        !(rules.connect || self.connect) && all.any(passes)
+            || !self.selected(query, snapshot, coordinates).is_empty()
+    }
+
+    /// Whether this executes a query of this datacenter that names others. If another datacenter asks, it is
+    /// already searching.
+    pub fn has_failover(&self, snapshot: Reader<'_>) -> bool {
+        let find = || snapshot.resolve_query(name_in(snapshot, &self.name));
+        self.rules.is_none() && find().is_some_and(|it| fails_over(&it.service))
     }
 
     /// The node from which distances are measured. The request takes precedence over the prepared
@@ -233,6 +258,16 @@ pub(super) fn name_in<'a>(snapshot: Reader<'_>, text: &'a str) -> &'a str {
 /// A query with failover takes kept instances only when no other datacenter has healthy ones.
 fn accepts(rules: &ServiceQuery, placement: Placement) -> bool {
     placement.usage == Usage::Healthy || placement.is_usable() && !fails_over(rules)
+}
+
+/// The nodes that a query leaves out although the catalog does not have their failure.
+fn failed_nodes<'a>(
+    rules: &ServiceQuery,
+    coordinates: &'a Coordinates,
+) -> Option<&'a BTreeSet<Arc<str>>> {
+    let loss = coordinates.quorum_loss.as_ref()?;
+    let ignores_agents = rules.ignore_check_ids.iter().flatten().any(|it| it == SERF_HEALTH);
+    (fails_over(rules) && !ignores_agents && !bug!(D10)).then_some(&loss.failed)
 }
 
 /// A set keeps the work for an instance independent of the length of the rules.

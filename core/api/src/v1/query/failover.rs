@@ -10,14 +10,17 @@
 //! instances. Headers name both, because a server that has restarted does not know a datacenter that is down.
 //! If none has healthy instances, the client gets the failed ones that its own datacenter keeps, or else those of the
 //! first other one that keeps some. A datacenter returns these only for rules without failover, so it is asked again.
+//!
+//! A drain only changes the order: the active targets, then this datacenter if it is drained, then the drained targets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use tribune_state::federation::Standing;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 
-use super::execute::{Executed, Execution, Resolved, fails_over, name_in};
+use super::execute::{Executed, Execution, Resolved};
 use super::rows::{RemoteQuery, Rows};
 use crate::balance::Order;
 use crate::limits::{Limit, Limits};
@@ -44,7 +47,7 @@ pub struct Failover {
     /// The datacenter that has answered last.
     datacenter: Arc<str>,
     found: Vec<OwnedInstance>,
-    /// The failed instances that this datacenter keeps.
+    /// The instances of this datacenter: the failed ones that it keeps, or the healthy ones while it is drained.
     kept: Option<Box<Kept>>,
     /// The datacenters that have said that they keep failed instances, and have not been asked for these.
     keeping: VecDeque<Arc<str>>,
@@ -63,11 +66,24 @@ pub struct Failover {
 struct Kept {
     datacenter: Arc<str>,
     instances: Vec<OwnedInstance>,
+    is_healthy: bool,
 }
 
 impl Failover {
-    /// Starts the search if this datacenter has no instances, and the query allows failover.
-    /// The datacenters of `coordinates` are this one and then the others by
+    /// Whether a query with failover has no instances here, or prefers those of an active target to its drained ones.
+    pub fn is_due(execution: &Execution, snapshot: Reader<'_>, coordinates: &Coordinates) -> bool {
+        let Some(own) = coordinates.datacenters.first() else { return false };
+        if !execution.has_failover(snapshot) {
+            return false;
+        }
+        let Ok(resolved) = Resolved::of(execution, snapshot) else { return false };
+        let query = resolved.query();
+        is_drained(snapshot, &own.name)
+            && !active_candidates(&query.service, snapshot, coordinates).is_empty()
+            || !execution.selects_any(query, snapshot, coordinates)
+    }
+
+    /// Starts the search if it [is due](Self::is_due). The datacenters of `coordinates` are this one and then the others by
     /// distance.
     pub fn begin(
         execution: &Execution,
@@ -75,18 +91,12 @@ impl Failover {
         coordinates: &Coordinates,
         pretty: bool,
     ) -> Option<Self> {
-        let (own, others) = coordinates.datacenters.split_first()?;
-        // If another datacenter asks, it is already searching.
-        if execution.rules.is_some()
-            || !fails_over(&snapshot.resolve_query(name_in(snapshot, &execution.name))?.service)
-        {
+        if !Self::is_due(execution, snapshot, coordinates) {
             return None;
         }
+        let (own, others) = coordinates.datacenters.split_first()?;
         let resolved = Resolved::of(execution, snapshot).ok()?;
         let query = resolved.query();
-        if execution.selects_any(query, snapshot) {
-            return None;
-        }
         let others: Vec<_> = others.iter().map(|it| Arc::clone(&it.name)).collect();
         let is_unknown = |name: &&String| {
             // Only the name of a datacenter belongs into a header.
@@ -95,14 +105,23 @@ impl Failover {
                 && coordinates.datacenters.iter().all(|it| *it.name != ***name)
         };
         let unknown = query.service.failover.datacenters.iter().flatten().filter(is_unknown);
-        let instances = kept_instances(execution, query, snapshot, coordinates);
-        let kept = Kept { datacenter: Arc::clone(&own.name), instances };
+        let is_healthy =
+            is_drained(snapshot, &own.name) && execution.selects_any(query, snapshot, coordinates);
+        let mut remaining = active_candidates(&query.service, snapshot, coordinates);
+        let instances = if is_healthy {
+            owned_instances(execution, query, snapshot, coordinates)
+        } else {
+            let all = candidates(&query.service, &others).into_iter();
+            remaining.extend(all.filter(|it| is_drained(snapshot, it)));
+            kept_instances(execution, query, snapshot, coordinates)
+        };
+        let kept = Kept { datacenter: Arc::clone(&own.name), instances, is_healthy };
         Some(Self {
             kept: (!kept.instances.is_empty()).then(|| kept.into()),
             execution: execution.clone(),
             query: query.clone(),
             pretty,
-            remaining: candidates(&query.service, &others),
+            remaining,
             failovers: 0,
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
@@ -183,17 +202,31 @@ impl Failover {
             Ok(None) => return Purpose::Answers.refusal().into(),
             Err(exceeded) => return Error::from(exceeded).into(),
         };
-        let mut headers = match (&*self.found, &*self.unreachable) {
-            ([], []) => Vec::new(),
-            ([], names) => vec![(UNREACHABLE, names.join(","))],
-            _ => vec![(FOUND_IN, self.datacenter.to_string())],
-        };
-        if self.found.is_empty()
-            && (self.others.len() as u64) < self.query.service.failover.nearest_n
-        {
+        Response {
+            content,
+            body,
+            headers: self.headers(),
+            meta: Some(meta),
+            ..Response::empty(200)
+        }
+    }
+
+    fn headers(&self) -> Vec<(&'static str, String)> {
+        if !self.found.is_empty() {
+            return vec![(FOUND_IN, self.datacenter.to_string())];
+        }
+        let mut headers = Vec::new();
+        // With these headers, a client agent would prefer its last answer to healthy instances.
+        if self.kept.as_ref().is_some_and(|it| it.is_healthy) {
+            return headers;
+        }
+        if !self.unreachable.is_empty() {
+            headers.push((UNREACHABLE, self.unreachable.join(",")));
+        }
+        if (self.others.len() as u64) < self.query.service.failover.nearest_n {
             headers.push((KNOWN, self.others.join(",")));
         }
-        Response { content, body, headers, meta: Some(meta), ..Response::empty(200) }
+        headers
     }
 
     /// How fresh the answer must be.
@@ -202,7 +235,8 @@ impl Failover {
     }
 }
 
-/// The failed instances that a query would select without its failover.
+/// The failed instances that a query would select without its failover. Gossip may be wrong, so they include those that
+/// only it reports.
 fn kept_instances(
     execution: &Execution,
     query: &PreparedQuery,
@@ -210,18 +244,44 @@ fn kept_instances(
     coordinates: &Coordinates,
 ) -> Vec<OwnedInstance> {
     let (rows, service) = (snapshot.for_query(query), &query.service.service);
-    if !rows.is_failing_open(service) && !rows.mass_failure(service).is_some_and(|it| it.keeps) {
+    let keeps =
+        rows.is_failing_open(service) || rows.mass_failure(service).is_some_and(|it| it.keeps);
+    if !keeps && coordinates.quorum_loss.is_none() {
         return Vec::new();
     }
     let mut local = query.clone();
     local.service.failover = Default::default();
+    owned_instances(execution, &local, snapshot, coordinates)
+}
+
+fn owned_instances(
+    execution: &Execution,
+    query: &PreparedQuery,
+    snapshot: Reader<'_>,
+    coordinates: &Coordinates,
+) -> Vec<OwnedInstance> {
     let owned = |HealthInstance { node, service, checks }: HealthInstance<'_>| OwnedInstance {
         node: node.clone(),
         service: service.clone(),
         checks: checks.into_iter().cloned().collect(),
     };
-    let instances = execution.instances(&local, snapshot, coordinates, Order::ByZone);
+    let instances = execution.instances(query, snapshot, coordinates, Order::ByZone);
     instances.into_iter().map(|it| owned(it.0)).collect()
+}
+
+fn is_drained(snapshot: Reader<'_>, datacenter: &str) -> bool {
+    snapshot.snapshot().federation().is_some_and(|it| it.standing(datacenter) == Standing::Draining)
+}
+
+/// The [`candidates`] without the drained datacenters. These leave their place among the nearest ones to the next.
+fn active_candidates(
+    rules: &ServiceQuery,
+    snapshot: Reader<'_>,
+    coordinates: &Coordinates,
+) -> VecDeque<Arc<str>> {
+    let others = coordinates.datacenters.iter().skip(1).map(|it| &it.name);
+    let active: Vec<_> = others.filter(|it| !is_drained(snapshot, it)).cloned().collect();
+    candidates(rules, &active)
 }
 
 /// The datacenters that `rules` allow, in their order. `others` are the known ones, nearest first.
@@ -244,6 +304,7 @@ mod tests {
     use tribune_state::prepared_query::{self, Failover as Elsewhere};
     use tribune_state::{Command, Registration, Service, Store};
 
+    use super::super::execute::fails_over;
     use super::*;
     use crate::v1::coordinate::DatacenterCoordinates;
 

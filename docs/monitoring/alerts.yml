@@ -156,6 +156,12 @@ groups:
         for: 1m
         annotations:
           summary: "The primary datacenter lacks changes of {{ $labels.datacenter }}, so revoked tokens may work again."
+      - alert: TribuneCopyLagging
+        expr: min by (datacenter) (consul_federation_lag) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The copy of the global data is {{ $value | humanizeDuration }} old. A forced promotion would lose the changes since then."
       - alert: TribuneReplicationFailed
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"kv_replication_failed|acl_replication_failed|global_copy_failed"})
         for: 1m

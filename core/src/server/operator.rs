@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tribune_api::agent::ServerStats;
 use tribune_api::error::Error;
+use tribune_api::federation::Status as FederationStatus;
 use tribune_api::http::Response;
 use tribune_api::operator::{
     Health, OperatorCall, OperatorReply, READ_REPLICA_TAG, SerfStatus, Server as ShownServer,
@@ -321,6 +322,8 @@ impl Server {
         let configuration = raft.configuration();
         let leader = raft.leader().and_then(|it| configuration.address(it));
         let autopilot = self.leadership.as_ref().map(Leadership::autopilot);
+        let state = self.replica.view();
+        let has_state = state.index() != tribune_base::id::Index(0);
         ServerStats {
             bootstrap: cx.config().bootstrap_expect == 1,
             subscribers: self.publisher.counts(),
@@ -346,6 +349,8 @@ impl Server {
             autopilot: autopilot.map(|it| (it.is_healthy(), it.failure_tolerance())),
             state: self.replica.store().snapshot(),
             state_max: cx.config().context.state_max,
+            federation: has_state
+                .then(|| FederationStatus::of(state, &cx.config().context, cx.wall())),
         }
     }
 }

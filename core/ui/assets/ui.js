@@ -198,6 +198,49 @@ function includeAll() {
 }
 includeAll();
 
+// The first page has a row for each datacenter, which is taken from the first page of that datacenter.
+
+/** The cells after the name. */
+async function statusCells(url) {
+  const unknown = (...problem) => [
+    ...[1, 2, 3, 4].map(() => make("td", {}, "unknown")),
+    make("td", { className: "fill" }, ...problem),
+  ];
+  const silent = () => unknown(make("span", { className: "crit-ink" }, "It does not answer."));
+  try {
+    // A datacenter without a leader answers when it has waited for one.
+    const answer = await fetch(url, { signal: AbortSignal.timeout(20000) });
+    if (answer.status === 403 || answer.redirected) return unknown("Unknown: it refuses this token.");
+    if (!answer.ok) return silent();
+    const page = parse(await answer.text());
+    const cells = $$("#own-datacenter td", page).slice(1);
+    // Release 0.4.0 has no such row.
+    const verdict = $(".verdicts .note", page);
+    if (cells.length) return cells;
+    return verdict ? unknown($(".s", verdict), " ", $("b", verdict).textContent) : unknown("Unknown");
+  } catch {
+    return silent();
+  }
+}
+
+/** Asks for the row that has waited longest, again and again. */
+async function followDatacenters() {
+  for (;;) {
+    const due = $$("[data-status]").filter((it) => (it.dueAt ?? 0) <= Date.now());
+    const [row] = due.sort((a, b) => (a.dueAt ?? 0) - (b.dueAt ?? 0));
+    if (!row || document.hidden) {
+      await new Promise((done) => setTimeout(done, 500));
+      continue;
+    }
+    row.dueAt = Infinity;
+    const cells = await statusCells(row.dataset.status);
+    $("tr", row).replaceChildren($("td", row), ...cells);
+    row.dueAt = Date.now() + 5000;
+  }
+}
+// Silent datacenters must leave connections for the page itself.
+if ($(".verdicts")) for (let count = 0; count < 3; count++) followDatacenters();
+
 // The tree of keys shows the open one.
 const opened = $(".tree [aria-current]");
 if (opened) $(".tree ul").scrollTop = opened.offsetTop - $(".tree ul").clientHeight / 2;

@@ -104,6 +104,11 @@ impl Links {
         format!("{}{}/services", self.root, segment(name))
     }
 
+    /// The status of another datacenter.
+    pub(crate) fn status_of(&self, name: &str) -> String {
+        format!("{}{}/{}", self.root, segment(name), Section::Status.path())
+    }
+
     pub(crate) fn asset(&self, asset: &Asset) -> String {
         format!("{}assets/{}", self.base, asset.file_name())
     }

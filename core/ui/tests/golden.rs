@@ -425,12 +425,22 @@ fn status(text: &str) -> page::Status<'_> {
         text: text.to_owned(),
         link: text.to_owned(),
     };
+    let mut frame = frame(text, Section::Status);
+    frame.datacenters.push(Datacenter { name: "dc3", distance: None, servers: Vec::new() });
     page::Status {
-        frame: frame(text, Section::Status),
+        frame,
         all_is_well: Some(text),
         problems: vec![line()],
         omitted: 1,
         facts: vec![line()],
+        own: page::DatacenterStatus {
+            health: Health::Warning,
+            role: Some(text.to_owned()),
+            epoch: Some(2),
+            leader: Some(text.to_owned()),
+            lag: None,
+            headline: text.to_owned(),
+        },
         keys: vec![page::ChangedKey {
             key: text.as_bytes(),
             index: Index(7),

@@ -8,6 +8,7 @@ mod survey;
 
 use clap::Subcommand;
 
+pub(super) use self::survey::reason;
 use super::terminal::{Failure, Terminal};
 
 #[derive(Debug, Subcommand)]

@@ -1,5 +1,7 @@
 //! `tribune status`
 
+mod datacenters;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use tokio::time::timeout;
 use tribune_base::text::shell_word;
 use tribune_client::command::colour::Colour;
 
+use self::datacenters::{Row, State};
 use super::client::{Client, Reply, RequestError};
 use super::config::open;
 use super::format::{Format, print_json};
@@ -22,7 +25,7 @@ use super::{age, counted, table};
 /// Say whether all is well. Exits with 0 if it is, 1 for a warning, 2 if it is critical, and 3 if that is unknown
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Print all problems, with their advice.
+    /// Print all problems, with their advice, and a row for each datacenter.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -42,6 +45,16 @@ struct Summary {
     omitted_problems: usize,
     facts: Vec<Line>,
     keys: Vec<ChangedKey>,
+    /// Whether the token may see everything.
+    complete: bool,
+    /// `None`: the token may not see them.
+    servers: Option<Servers>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Servers {
+    leader: Option<String>,
 }
 
 /// A problem or a fact.
@@ -74,41 +87,31 @@ impl Status {
             )));
         }
         let client = open(&self.target, terminal).map_err(unknown)?;
-        let answer = self
+        let mut answer = self
             .fetch(&client)
             .map_err(|error| unknown(format!("Error requesting the status: {error}")))?;
         let summary = Summary::deserialize(&answer)
             .map_err(|it| unknown(format!("Unexpected response: {it}")))?;
+        // Without a server, the agent reaches no other datacenter either.
+        let asks_all = self.all && self.target.datacenter.is_none() && answer["Datacenter"] != "";
+        let rows =
+            if asks_all { datacenters::ask(&client, &summary, terminal) } else { Vec::new() };
         if self.format.is_json() {
+            if !rows.is_empty() {
+                answer["Datacenters"] = rows.iter().map(Row::json).collect();
+            }
             print_json(&answer, terminal);
         } else {
             self.print(&summary, terminal);
+            datacenters::print(&rows, terminal);
         }
-        Ok(ExitCode::from(match &*summary.severity {
-            "ok" => 0,
-            "warning" => 1,
-            _ => 2,
-        }))
+        let states = rows.iter().map(|it| it.state);
+        Ok(states.fold(State::of(&summary), State::max).exit_code())
     }
 
-    /// Asks the leader, or else any server, or else the agent.
+    /// Asks the servers, or else the agent.
     fn fetch(&self, client: &Client) -> Result<Value, RequestError> {
-        let ask = |query: &[_]| get(client, "/v1/operator/status", query);
-        let is_outage =
-            |error: &RequestError| matches!(error, RequestError::Status { status: 500.., .. });
-        // A request for the leader would wait for an election.
-        let has_leader = match get(client, "/v1/status/leader", &[]) {
-            Err(error) if !is_outage(&error) && !error.is_forbidden() => return Err(error),
-            // The endpoint may be blocked.
-            leader => leader.map_or_else(|it| it.is_forbidden(), |it| it != ""),
-        };
-        if has_leader {
-            match ask(&[]) {
-                Err(error) if is_outage(&error) => {}
-                answer => return answer,
-            }
-        }
-        match ask(&[("stale", "")]) {
+        match ask_servers(client, &[]) {
             Err(error) if is_outage(&error) && self.target.datacenter.is_none() => {
                 Ok(outage(client, &error))
             }
@@ -173,6 +176,28 @@ impl Status {
         }
         if argument.is_empty() { text } else { format!("{text} {}", shell_word(argument)) }
     }
+}
+
+/// Asks the leader, or else any server. `query` may name another datacenter.
+fn ask_servers(client: &Client, query: &[(&str, &str)]) -> Result<Value, RequestError> {
+    let path = "/v1/operator/status";
+    // A request for the leader would wait for an election.
+    let has_leader = match get(client, "/v1/status/leader", query) {
+        Err(error) if !is_outage(&error) && !error.is_forbidden() => return Err(error),
+        // The endpoint may be blocked.
+        leader => leader.map_or_else(|it| it.is_forbidden(), |it| it != ""),
+    };
+    if has_leader {
+        match get(client, path, query) {
+            Err(error) if is_outage(&error) => {}
+            answer => return answer,
+        }
+    }
+    get(client, path, &[query, &[("stale", "")]].concat())
+}
+
+const fn is_outage(error: &RequestError) -> bool {
+    matches!(error, RequestError::Status { status: 500.., .. })
 }
 
 fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Value, RequestError> {

@@ -74,6 +74,7 @@ mod services_show;
 mod sign_on;
 mod stalls;
 mod status;
+mod status_of_all;
 mod stored_settings;
 mod systemd;
 mod tls;

@@ -51,7 +51,8 @@ fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
     agent.get(&format!("/v1/kv/a?wait=1ms&index={}", agent.get("/v1/kv/a").index()));
     // A single healthy server without TLS and DNS questions lacks these.
     let absent = "consul_diagnose_finding consul_raft_replication_lag consul_agent_tls_cert_expiry \
-                  consul_dns_domain_query_seconds_count consul_backup_age consul_backup_interval";
+                  consul_dns_domain_query_seconds_count consul_backup_age consul_backup_interval \
+                  consul_federation_lag";
     let names = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
         words.filter(|it| it.starts_with("consul_")).map(str::to_owned).collect()

@@ -48,6 +48,6 @@ pub use rollback::{KeyChange, RollbackPage};
 pub use search::{Hit, Search};
 pub use service::{Instance, Placement, Service};
 pub use services::{ServiceRow, Services};
-pub use status::{ChangedKey, Status, StatusLine};
+pub use status::{ChangedKey, DatacenterStatus, Status, StatusLine};
 pub use value::{Value, as_text};
 pub use versions::{Comparison, Restore, Version, Versions};

@@ -6,8 +6,9 @@ use tribune_base::time::WallTime;
 
 use crate::Page;
 use crate::component::{ago, live_every, note, section, with_code};
-use crate::frame::Frame;
+use crate::frame::{Datacenter, Frame};
 use crate::health::Health;
+use crate::link::segment;
 
 /// The status of a datacenter.
 #[derive(Clone, Debug)]
@@ -24,6 +25,21 @@ pub struct Status<'a> {
     pub facts: Vec<StatusLine>,
     /// The newest change first.
     pub keys: Vec<ChangedKey<'a>>,
+    /// The row of this datacenter, which is shown if there are several.
+    pub own: DatacenterStatus,
+}
+
+/// One datacenter among others. `None`: the user may not see it.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)] // The names say it.
+pub struct DatacenterStatus {
+    pub health: Health,
+    pub role: Option<String>,
+    pub epoch: Option<u64>,
+    pub leader: Option<String>,
+    pub lag: Option<String>,
+    /// The worst problem, or that there is none.
+    pub headline: String,
 }
 
 /// A problem with its advice, or the name of a number with its value.
@@ -65,6 +81,7 @@ impl Page for Status<'_> {
                 @for problem in &self.problems { (problem.note()) }
                 @if self.omitted != 0 { p.soft { "and " (self.omitted) " more" } }
             }
+            @if 1 < self.frame.datacenters.len() { (section("all", "All datacenters", &self.datacenters())) }
             div.cols.even {
                 @if !self.facts.is_empty() { (section("numbers", "Overview", &self.facts())) }
                 @if !self.keys.is_empty() { (section("keys", "Latest changes of keys", &self.keys())) }
@@ -75,6 +92,55 @@ impl Page for Status<'_> {
 }
 
 impl Status<'_> {
+    /// The script takes the row of each other datacenter from its own status, so that none holds this page up.
+    fn datacenters(&self) -> Markup {
+        html! {
+            table {
+                thead { tr {
+                    @for title in ["Datacenter", "Role", "Epoch", "Leader", "Lag", "Worst problem"] { th { (title) } }
+                } }
+                @for it in &self.frame.datacenters {
+                    @if it.name == self.frame.datacenter { (self.own_row()) } @else { (self.other_row(it)) }
+                }
+            }
+        }
+    }
+
+    fn own_row(&self) -> Markup {
+        let DatacenterStatus { health, role, epoch, leader, lag, headline } = &self.own;
+        let epoch = epoch.map(|it| it.to_string());
+        html! {
+            tbody id="own-datacenter" { tr {
+                td { span.name { (self.frame.datacenter) } }
+                @for cell in [role, &epoch, leader, lag] { td { (cell.as_deref().unwrap_or("unknown")) } }
+                td.fill { (health.symbol()) " " (headline) }
+            } }
+        }
+    }
+
+    fn other_row(&self, other: &Datacenter<'_>) -> Markup {
+        let (link, failed) = (self.frame.links.status_of(other.name), other.failed());
+        // With another id, an update of the page replaces the cells of the script.
+        let id = format!(
+            "{}-{}",
+            if failed.is_some() { "failed" } else { "asked" },
+            segment(other.name)
+        );
+        html! {
+            tbody id=(id) data-keep[failed.is_none()] data-status=[failed.is_none().then_some(&link)] { tr {
+                td { a.name href=(link) { (other.name) } }
+                @for _ in 0..4 { td { "unknown" } }
+                td.fill {
+                    @if let Some(at) = failed {
+                        (Health::Critical.symbol()) " It does not answer. Its last server failed " (ago(at)) "."
+                    } @else {
+                        span.soft.script { "Asking…" } span.soft.no-script { "Its own page has its status." }
+                    }
+                }
+            } }
+        }
+    }
+
     fn facts(&self) -> Markup {
         html! {
             dl.list {

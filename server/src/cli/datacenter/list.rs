@@ -3,7 +3,6 @@
 use clap::Args;
 use serde_json::json;
 use tribune_api::federation::{Report, Status};
-use tribune_api::traffic::period_text;
 
 use super::survey::Survey;
 use crate::cli::format::{Format, print_json};
@@ -47,19 +46,20 @@ fn row(Report { datacenter, status }: &Report) -> Vec<String> {
             return cells.map(str::to_owned).into();
         }
     };
-    let role = if status.is_primary {
-        "primary".to_owned()
-    } else {
-        format!("follows {}", status.primary)
-    };
-    let lag = status.lag_millis.map_or_else(|| "-".to_owned(), |it| period_text(it / 1_000));
     let folders = if status.folders.is_empty() { "-".to_owned() } else { status.folders.join(" ") };
-    vec![datacenter.clone(), role, status.epoch.to_string(), lag, folders, notes(status).join(", ")]
+    vec![
+        datacenter.clone(),
+        status.role(),
+        status.epoch.to_string(),
+        status.lag(),
+        folders,
+        notes(status).join(", "),
+    ]
 }
 
 fn notes(status: &Status) -> Vec<String> {
     let mut notes = Vec::new();
-    if status.draining.contains(&status.datacenter) {
+    if status.is_drained() {
         notes.push("drained".to_owned());
     }
     if !status.is_complete {

@@ -42,7 +42,10 @@ impl Promote {
             let reports = survey.ask()?;
             let step = promotion.next(&reports);
             let mut state = match &step {
-                Step::Done(epoch) => return Ok(self.report(*epoch, &reports, terminal)),
+                Step::Done(epoch) => {
+                    self.report(*epoch, &reports, terminal);
+                    return Ok(());
+                }
                 Step::Refuse(reason) => return Err(Failure::new(format!("Error! {reason}"))),
                 Step::NeedsForce { reason, copy } => {
                     return Err(Failure::new(format!(

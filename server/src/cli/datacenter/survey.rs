@@ -118,7 +118,7 @@ pub(super) fn primary<'a>(own: &'a Status, reports: &'a [Report]) -> &'a str {
 }
 
 /// Why a request has failed, without its status code.
-pub(super) fn reason(error: RequestError) -> String {
+pub(crate) fn reason(error: RequestError) -> String {
     match error {
         RequestError::Status { status: 404, .. } => "its release has no federation".to_owned(),
         RequestError::Status { body, .. } => body.trim_end().to_owned(),

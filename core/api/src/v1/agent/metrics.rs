@@ -17,6 +17,7 @@ use crate::endpoint;
 use crate::memory::Purpose;
 use crate::plan::Plan;
 use crate::v1::diagnosis::{BackupRecord, Finding};
+use crate::v1::federation;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 use format::{Family, Labels, Value};
@@ -140,6 +141,31 @@ const METRICS: &[Metric] = &[
         "dns.domain_query",
         "Time to answer a DNS question over UDP, in ms.",
         Samples(Timer::DnsQuery),
+    ),
+    Metric(
+        "federation.drained",
+        "1 if this datacenter is drained.",
+        Gauge(|it| Some(f64::from(it.federation()?.is_drained()))),
+    ),
+    Metric(
+        "federation.epoch",
+        "The epoch of the federation here. 0 without a record.",
+        Gauge(|it| Some(it.federation()?.epoch as f64)),
+    ),
+    Metric(
+        "federation.lag",
+        "Seconds since the primary datacenter last confirmed the copy of the global data. Only in a secondary.",
+        Gauge(copy_lag),
+    ),
+    Metric(
+        "federation.lost_changes",
+        "Changes that this datacenter has had and the primary has not.",
+        Gauge(|it| Some(it.federation()?.lost as f64)),
+    ),
+    Metric(
+        "federation.primary",
+        "1 if this datacenter is the primary.",
+        Gauge(|it| Some(f64::from(it.federation()?.is_primary))),
     ),
     Metric(
         "host.disk.available",
@@ -467,6 +493,10 @@ impl Numbers<'_> {
         self.agent.server.as_ref()
     }
 
+    fn federation(&self) -> Option<&federation::Status> {
+        self.server()?.federation.as_ref()
+    }
+
     fn of_backups(&self, time: impl Fn(&BackupRecord) -> Option<Duration>) -> Vec<(Labels, f64)> {
         let records = self.process.diagnosis.backups.iter().filter(|_| self.server().is_some());
         let series = |it: &BackupRecord| {
@@ -510,6 +540,13 @@ fn lags(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {
         (vec![("peer", name)], leader.commit.0.saturating_sub(it.last_index.0) as f64)
     });
     series.collect()
+}
+
+/// A copy that was never confirmed is as old as its cluster, so that an alert notices it.
+fn copy_lag(numbers: &Numbers<'_>) -> Option<f64> {
+    let status = numbers.federation().filter(|it| it.has_copy)?;
+    let since = status.confirmed.unwrap_or(status.founded);
+    (since != 0).then(|| numbers.process.time.0.saturating_sub(since) as f64 / 1e3)
 }
 
 fn cpu_times(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {

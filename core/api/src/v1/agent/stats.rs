@@ -168,6 +168,8 @@ pub struct ServerStats {
     pub state: Snapshot,
     /// The quota on the size of the state, in bytes. Zero: there is none.
     pub state_max: usize,
+    /// The place of its datacenter. `None`: it has no state yet.
+    pub federation: Option<crate::v1::federation::Status>,
 }
 
 /// Names and values.

@@ -104,6 +104,11 @@ impl<'a> Status<'a> {
         self.problems.first().map(|it| it.finding.severity).filter(|it| *it != Notice)
     }
 
+    /// The name of the leader. Only operators may see it.
+    pub(crate) fn leader(&self) -> Option<&str> {
+        self.quorum.leader
+    }
+
     /// The answer in one line.
     pub(crate) fn headline(&self) -> &str {
         match self.severity() {

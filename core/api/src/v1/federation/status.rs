@@ -7,6 +7,7 @@ use tribune_state::federation::Standing;
 
 use super::relatives;
 use crate::plan::Context;
+use crate::traffic::period_text;
 
 /// The answer of `/v1/federation/status`. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -31,6 +32,8 @@ pub struct Status {
     pub primary_founded: u64,
     /// Whether it accepts global writes.
     pub is_primary: bool,
+    /// Whether it copies global data. A secondary has none without a record and without access control.
+    pub has_copy: bool,
     /// The last change of the previous epoch. The primary accepts writes when it has that.
     pub fork: u64,
     /// The number of the last change at which its copy was complete. Without a record: the primary's index.
@@ -63,6 +66,7 @@ impl Status {
             relatives: relatives(state, context).into_iter().map(str::to_owned).collect(),
             primary: primary.unwrap_or(&context.datacenter).to_owned(),
             is_primary: primary.is_none(),
+            has_copy: primary.is_some() && (state.federation().is_some() || context.acl.is_on()),
             copied: acl.copied.0.0,
             is_complete: true,
             confirmed: Some(acl.copied.1.0).filter(|it| *it != 0),
@@ -89,6 +93,36 @@ impl Status {
             status.error = Some(error.clone());
         }
         status
+    }
+
+    /// Its role, for people.
+    pub fn role(&self) -> String {
+        if self.is_primary { "primary".to_owned() } else { format!("follows {}", self.primary) }
+    }
+
+    /// Whether an operator has drained it.
+    pub fn is_drained(&self) -> bool {
+        self.draining.contains(&self.datacenter)
+    }
+
+    /// Its role, and whether it is drained.
+    pub fn role_and_standing(&self) -> String {
+        self.role() + if self.is_drained() { ", drained" } else { "" }
+    }
+
+    /// Its lag, for people.
+    pub fn lag(&self) -> String {
+        match self.lag_millis {
+            Some(millis) => period_text(millis / 1_000),
+            None if self.has_copy => "no copy".to_owned(),
+            None => "-".to_owned(),
+        }
+    }
+
+    /// The warning about a secondary whose copy no primary has confirmed yet.
+    pub fn missing_copy(&self) -> Option<String> {
+        let is_missing = self.has_copy && self.confirmed.is_none();
+        is_missing.then(|| format!("It has never copied the global data of {}.", self.primary))
     }
 
     /// Whether two datacenters belong to one federation.

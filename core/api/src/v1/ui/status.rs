@@ -1,8 +1,9 @@
 //! The first page, and the same as JSON.
 
+use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_state::kv::Entry;
-use tribune_ui::page::{self, ChangedKey, StatusLine};
+use tribune_ui::page::{self, ChangedKey, DatacenterStatus, StatusLine};
 use tribune_ui::{HaltedRollout, Health, Section};
 
 use super::frame::frame;
@@ -11,6 +12,7 @@ use crate::delivery;
 use crate::evaluate::QueryContext;
 use crate::v1::diagnosis::Severity;
 use crate::v1::diagnosis::status::{Fact, Problem, Sources, Status};
+use crate::v1::federation;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 
@@ -42,9 +44,33 @@ pub(super) fn page(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> Re
         omitted: status.omitted,
         facts: status.facts().into_iter().map(fact).collect(),
         keys: changed_keys(cx),
+        own: own_row(&status, view, cx),
         frame,
     };
     html(200, tribune_ui::render(&page))
+}
+
+fn own_row(status: &Status<'_>, view: &LeaderView, cx: &QueryContext<'_>) -> DatacenterStatus {
+    let mut row = DatacenterStatus {
+        health: status.severity().map_or(Health::Passing, health),
+        role: None,
+        epoch: None,
+        leader: None,
+        lag: None,
+        headline: status.headline().to_owned(),
+    };
+    if !cx.snapshot.permissions().reads_all(&[Resource::Operator]) {
+        return row;
+    }
+    let place = federation::Status::of(&view.snapshot, cx.context, view.time);
+    row.role = Some(place.role_and_standing());
+    row.epoch = Some(place.epoch);
+    row.leader = Some(status.leader().unwrap_or("none").to_owned());
+    row.lag = Some(place.lag());
+    if let Some(problem) = place.missing_copy().filter(|_| status.severity().is_none()) {
+        (row.health, row.headline) = (Health::Warning, problem);
+    }
+    row
 }
 
 pub(super) fn json(view: &LeaderView, cx: &QueryContext<'_>, pretty: bool) -> Response {

@@ -120,6 +120,15 @@ impl<A: Answers> Arrival<'_, A> {
             }
             state.import_conditions(&mut write.entry, conditions);
         }
+        if let (Some(Phase::Executing(_)), Plan::Acl { .. }, Ok(false)) =
+            (attempt.phase.as_deref(), &*plan, &is_global)
+        {
+            let own = &self.view.context.datacenter;
+            let text = format!(
+                "The primary datacenter {own} has deleted this row, or has a local one with its name"
+            );
+            return Some(Step::Done(Error::Refused(text).into()));
+        }
         // If this state is outdated, the fence refuses the entry, and the request starts again.
         if is_global == Ok(false) || is_global == Ok(true) && federation.is_primary() {
             return None;

@@ -20,9 +20,9 @@ use tribune_base::time::WallTime;
 
 use self::index::Rows;
 pub use self::row::{
-    ANONYMOUS, ANONYMOUS_SECRET, AuthMethod, BindingRule, Body, Grants, INITIAL_MANAGEMENT,
-    Identity, Kind, LOGIN_DESCRIPTION, Link, MANAGEMENT, Policy, READ_ONLY, Row, RowKey,
-    StoredSecret, Token,
+    ANONYMOUS, ANONYMOUS_SECRET, AuthMethod, BindingRule, Body, GlobalMethod, Grants,
+    INITIAL_MANAGEMENT, Identity, Kind, LOGIN_DESCRIPTION, Link, MANAGEMENT, Policy, READ_ONLY,
+    Row, RowKey, StoredSecret, Token,
 };
 pub use self::watch::{Revision, Watch};
 pub(crate) use self::write::restore;
@@ -157,6 +157,10 @@ impl table::Table for Table {
     }
 
     fn format(command: &Command) -> Format {
+        if matches!(command, Command::Create(row) | Command::Update(row) if row.global_method().is_some())
+        {
+            return Format::FIFTH;
+        }
         let Command::Create(row) = command else { return Format::FIRST };
         let is_oidc = matches!(&row.body, Body::AuthMethod(it) if it.is_oidc());
         // A restore can bring the method without the format.

@@ -1,6 +1,6 @@
 //! The record of a federation: which datacenter is the primary, and the versions of the global rows. It needs format 5.
 //!
-//! Global rows are tokens, policies and roles, the keys in shared folders, the list of those folders, and the standing of
+//! Global rows are tokens, policies, roles and global auth methods, the keys in shared folders, the list of those folders, and the standing of
 //! each datacenter. The primary writes them, and gives each change the next *number*. The other datacenters copy the rows
 //! in the order of these numbers, so one number says how far a copy is, whichever datacenter it came from.
 //!

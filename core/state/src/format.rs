@@ -6,14 +6,14 @@
 //! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
 //! | 3 | the table [`source`](crate::source); [`Rejoin`](crate::trust::Command::Rejoin); the end of a mass failure leaves the indexes of others; single sign-on, and its [users](crate::kv_history::Version::user) in the history |
 //! | 4 | checks that follow a [session's name](crate::catalog::Definition::session_name); the [policy](crate::mesh::LookupPolicy) of a configuration entry; conditions that [ignore the copies in a check](crate::Snapshot::format_for_conditions) |
-//! | 5 | the times of the history [fall](crate::Snapshot::format_for_time) after a clock was ahead; the table [`federation`](crate::federation) |
+//! | 5 | the times of the history [fall](crate::Snapshot::format_for_time) after a clock was ahead; the table [`federation`](crate::federation); [global auth methods](crate::acl::GlobalMethod) |
 //!
 //! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
 //! leader writes entries in the format of the state, or in format 2 as soon as all servers run and announce that.
 //! A later format waits for an entry that needs it too, so most clusters can still go back to the previous release. The
 //! leader refuses an entry whose format some server lacks.
 //!
-//! A [backup](crate::Snapshot::to_backup) has format 1, so that earlier releases restore it, unless a row needs format 4.
+//! A [backup](crate::Snapshot::to_backup) has format 1, so that earlier releases restore it, unless a row needs format 4 or 5.
 //! Agents send each other entries in the oldest format that suffices.
 //!
 //! # Changing a released format

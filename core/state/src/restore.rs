@@ -283,6 +283,8 @@ impl Snapshot {
         let (restore, source, federation) = Default::default();
         let format = if self.format < Format::FOURTH {
             Format::FIRST
+        } else if self.all().acl_rows().any(|it| it.global_method().is_some()) {
+            Format::FIFTH
         } else {
             self.catalog.oldest_format().max(self.mesh.oldest_format())
         };

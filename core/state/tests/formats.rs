@@ -386,6 +386,28 @@ fn federation(line: &mut impl FnMut(&str, &[u8])) {
     );
 }
 
+fn global_auth_method(line: &mut impl FnMut(&str, &[u8])) {
+    use tribune_state::acl::{self, AuthMethod, BindingRule, Body, GlobalMethod, Row, Token};
+    let global = Some(GlobalMethod { credential_set: Some(WallTime(9)) });
+    let method = Body::AuthMethod(AuthMethod { global, ..AuthMethod::default() });
+    let global_method = Some(Uuid(7));
+    let rule = BindingRule { auth_method: "m".into(), global_method, ..BindingRule::default() };
+    let token = Token { auth_method: "m".into(), global_method, ..Token::default() };
+    let mut store = Store::default();
+    for row in [
+        Row { name: "m".into(), ..Row::new(Uuid(7), "", method) },
+        Row::new(Uuid(8), "", Body::BindingRule(rule)),
+        Row::new(Uuid(9), "", Body::Token(token)),
+    ] {
+        let entry = Entry::from(acl::Command::Create(row.into()));
+        assert_eq!(entry.format(), Format::FIFTH);
+        assert!(store.apply(store.index().next(), &entry).outcomes[0].is_ok());
+    }
+    let backup = store.view().to_backup();
+    assert_eq!(backup.format(), Format::FIFTH);
+    line("backup with a global auth method", &backup.to_chunks().concat());
+}
+
 fn single_sign_on(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::acl::{self, AuthMethod, Body, Row, Token};
     use tribune_state::kv_history::{self, Keys, Rule};
@@ -672,6 +694,7 @@ fn formats_keep_their_bytes() {
     fourth_format(&mut line);
     fifth_format(&mut line);
     federation(&mut line);
+    global_auth_method(&mut line);
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);

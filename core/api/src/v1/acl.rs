@@ -10,7 +10,7 @@ pub mod internal;
 mod query;
 mod redact;
 mod render;
-mod secret;
+pub(crate) mod secret;
 mod settings;
 
 use tribune_acl::{Access, Resource, Template};

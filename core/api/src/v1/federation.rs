@@ -92,7 +92,7 @@ impl Evaluate for Query {
         let json = match self {
             Self::Status { now } => serde_json::to_vec(&Status::of(state, cx.context, *now)),
             Self::Lost { skip } => serde_json::to_vec(&LostChanges::of(state, *skip)),
-            Self::Page(request) => return Ok(request.answer(state, cx.context)),
+            Self::Page(request) => return request.answer(state, cx.context),
         };
         Ok(Answer::new(Content::Json, json.expect("all names are texts").into()))
     }

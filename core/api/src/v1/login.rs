@@ -138,9 +138,7 @@ impl Server<'_> {
         let (_, method) = unchanged.ok_or_else(|| {
             Error::Refused("The auth method has just changed; try again".to_owned())
         })?;
-        let rows = state
-            .acl_rows_of(Kind::BindingRule)
-            .filter(|it| it.auth_method().eq_ignore_ascii_case(name));
+        let rows = state.acl_rows_of(Kind::BindingRule).filter(|it| it.belongs_to(&login.method));
         let rules: Vec<_> = rows
             .filter_map(|it| if let Body::BindingRule(it) = &it.body { Some(it) } else { None })
             .collect();
@@ -156,7 +154,10 @@ impl Server<'_> {
         }
         let token = Token {
             grants,
-            is_local: method.token_locality != "global",
+            // A login must not depend on another datacenter.
+            is_local: method.token_locality != "global"
+                || self.context.acl.primary_in(self.state).is_some(),
+            global_method: login.method.global_method(),
             auth_method: name.clone(),
             expires: (!method.token_ttl.is_zero()).then(|| self.now + method.token_ttl),
             ..Token::default()
@@ -225,11 +226,13 @@ impl Server<'_> {
         method: &AuthMethod,
     ) -> Result<(Config, Option<oidc::Client>), Error> {
         require(
-            method.token_locality != "global" || self.context.acl.primary_in(self.state).is_none(),
+            method.token_locality != "global"
+                || self.state.federation().is_some()
+                || self.context.acl.primary_in(self.state).is_none(),
             "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
         )?;
         let mut config = Value::Object(serde_json::from_str(&method.config).unwrap_or_default());
-        if method.credential.is_some() {
+        if method.needs_credential() {
             let field = credential_field(method);
             let secret = self.context.reveal_credential(id, method).ok_or_else(|| {
                 Error::Refused(format!(

@@ -181,7 +181,8 @@ impl FederationDuty {
                     .into(),
             );
         }
-        commands.extend(answer.page.map(|it| Command::Copy(it.into()).into()));
+        let page = answer.into_page(&leader.cx.config().context).map_err(|it| it.to_string())?;
+        commands.extend(page.map(|it| Command::Copy(it.into()).into()));
         if commands.is_empty() {
             return Err(format!("{source} has no complete copy of the global data"));
         }

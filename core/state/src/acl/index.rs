@@ -16,7 +16,8 @@ use crate::catalog::{Name, fold};
 pub(super) struct Rows {
     pub(super) status: Status,
     pub(super) by_key: crate::size::Rows<RowKey, Row>,
-    /// While a copy from the primary datacenter is incomplete, two rows may have the same name.
+    /// While a copy from the primary datacenter is incomplete, two rows may have the same name. A global auth method
+    /// may have that of a local one, which then hides it.
     by_name: Tree<(Kind, Name, Uuid), ()>,
     pub(super) by_digest: Tree<Digest, Arc<Row>>,
     pub(super) by_expiry: Tree<(WallTime, Uuid), ()>,
@@ -34,9 +35,9 @@ impl Rows {
 
     pub(super) fn named(&self, kind: Kind, name: &str) -> Option<&Row> {
         let name = fold(name);
-        let mut found =
+        let found =
             self.by_name.range((kind, name.clone(), Uuid(0))..=(kind, name, Uuid(u128::MAX)));
-        self.get((kind, found.next()?.0.2))
+        found.filter_map(|it| self.get((kind, it.0.2))).min_by_key(|it| it.is_global())
     }
 
     /// The token with the same secret as `row`.

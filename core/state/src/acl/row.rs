@@ -105,6 +105,9 @@ pub struct Token {
     /// The accessor as the client wrote it, if it had capital letters. Clients compare it as text.
     #[n(6)]
     pub spelling: Option<String>,
+    /// The id of its auth method, if that is global. It needs format 5.
+    #[n(7)]
+    pub global_method: Option<Uuid>,
 }
 
 /// The secret of a token, in a form that a thief of the state cannot use.
@@ -182,6 +185,17 @@ pub struct AuthMethod {
     /// The secret with which servers call the issuer. It is sealed for the id of the row.
     #[n(5)]
     pub credential: Option<Sealed>,
+    /// `None`: only this datacenter has the method. Anything else needs format 5.
+    #[n(6)]
+    pub global: Option<GlobalMethod>,
+}
+
+/// What an [`AuthMethod`] has in addition if all datacenters have it.
+#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct GlobalMethod {
+    /// When its credential was set, if it has one. Each datacenter seals that with its own key, so they compare this.
+    #[n(0)]
+    pub credential_set: Option<WallTime>,
 }
 
 /// See [`Body::BindingRule`].
@@ -202,6 +216,9 @@ pub struct BindingRule {
     /// The variable of a templated policy.
     #[n(4)]
     pub bind_variable: String,
+    /// The id of the auth method, if that is global. The rule is then global too, and needs format 5.
+    #[n(5)]
+    pub global_method: Option<Uuid>,
 }
 
 impl Kind {
@@ -238,6 +255,11 @@ impl AuthMethod {
     /// Whether people log in with it, in a browser.
     pub fn is_oidc(&self) -> bool {
         self.kind == "oidc"
+    }
+
+    /// Whether it was given a credential. A copy lacks that if its source could not decrypt it.
+    pub fn needs_credential(&self) -> bool {
+        self.credential.is_some() || self.global.is_some_and(|it| it.credential_set.is_some())
     }
 }
 
@@ -310,12 +332,41 @@ impl Row {
         }
     }
 
+    /// The id of the global auth method that the row is, or belongs to.
+    pub const fn global_method(&self) -> Option<Uuid> {
+        match &self.body {
+            Body::AuthMethod(AuthMethod { global: Some(_), .. }) => Some(self.id),
+            Body::Token(Token { global_method, .. })
+            | Body::BindingRule(BindingRule { global_method, .. }) => *global_method,
+            Body::Policy(_) | Body::Role(_) | Body::AuthMethod(_) => None,
+        }
+    }
+
+    /// Whether the row is a token or a binding rule of this auth method. A local method may have the name of a global one.
+    pub fn belongs_to(&self, method: &Self) -> bool {
+        self.auth_method().eq_ignore_ascii_case(&method.name)
+            && self.global_method() == method.global_method()
+    }
+
     /// Whether the row is written in the primary datacenter and copied to the others.
     pub const fn is_global(&self) -> bool {
-        matches!(
-            self.body,
-            Body::Policy(_) | Body::Role(_) | Body::Token(Token { is_local: false, .. })
-        )
+        match &self.body {
+            Body::Policy(_) | Body::Role(_) => true,
+            Body::Token(token) => !token.is_local,
+            Body::AuthMethod(_) | Body::BindingRule(_) => self.global_method().is_some(),
+        }
+    }
+
+    /// The row for another datacenter, which could not decrypt the secrets in it.
+    #[must_use]
+    pub fn without_sealed(&self) -> Self {
+        let mut row = self.clone();
+        if let Body::Token(Token { secret: StoredSecret { sealed, .. }, .. })
+        | Body::AuthMethod(AuthMethod { credential: sealed, .. }) = &mut row.body
+        {
+            *sealed = None;
+        }
+        row
     }
 
     /// Whether each cluster has the row.

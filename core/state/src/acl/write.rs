@@ -47,7 +47,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
             due.into_iter().for_each(|it| writer.remove(it));
         }
         Command::Copy(removed, written) => {
-            removed.iter().for_each(|it| writer.remove(*it));
+            removed.iter().for_each(|it| writer.remove_copy(*it));
             written.iter().for_each(|it| writer.put(it.clone()));
         }
         Command::Copied(Ok(index)) => writer.rows.status.copied = (*index, stamp),
@@ -120,7 +120,7 @@ impl Writer<'_> {
             ));
         }
         let method = row.auth_method();
-        if !method.is_empty() && self.rows.named(Kind::AuthMethod, method).is_none() {
+        if !method.is_empty() && !self.has_method_of(&row) {
             return refuse(format!("cannot find auth method with name {method:?}"));
         }
         if let Body::Token(token) = &mut row.body
@@ -131,11 +131,23 @@ impl Writer<'_> {
         self.link_and_put(row)
     }
 
+    /// Whether the auth method of a token or binding rule exists.
+    fn has_method_of(&self, row: &Row) -> bool {
+        let method = match row.global_method() {
+            Some(id) => self.rows.get((Kind::AuthMethod, id)),
+            None => self.rows.named(Kind::AuthMethod, row.auth_method()),
+        };
+        method.is_some_and(|it| it.global_method() == row.global_method())
+    }
+
     fn update(&mut self, row: &Row) -> Outcome {
         let mut row = row.clone();
         let Some(old) = self.rows.get(row.key()) else {
             return refuse(format!("cannot find {} {}", row.kind().name(), row.id));
         };
+        if old.kind() != Kind::Token && old.global_method() != row.global_method() {
+            return refuse("the Global field of an Auth Method is immutable");
+        }
         match (&old.body, &mut row.body) {
             (Body::Token(old), Body::Token(new)) => {
                 *new = Token { grants: new.grants.clone(), ..old.clone() }
@@ -150,6 +162,13 @@ impl Writer<'_> {
             }
             (Body::AuthMethod(old), Body::AuthMethod(new)) if old.kind != new.kind => {
                 return refuse("the Type field of an Auth Method is immutable");
+            }
+            // The repetition of a lost change has no credential. It keeps one only for the same issuer.
+            (Body::AuthMethod(old), Body::AuthMethod(new))
+                if old.global.is_some()
+                    && (old.global, &old.config) == (new.global, &new.config) =>
+            {
+                new.credential = new.credential.take().or_else(|| old.credential.clone());
             }
             (Body::BindingRule(old), Body::BindingRule(new))
                 if old.auth_method != new.auth_method =>
@@ -206,11 +225,7 @@ impl Writer<'_> {
                 ));
             }
             (Kind::AuthMethod, _) => {
-                let issued = self
-                    .rows
-                    .by_key
-                    .values()
-                    .filter(|it| it.auth_method().eq_ignore_ascii_case(&row.name));
+                let issued = self.rows.by_key.values().filter(|it| it.belongs_to(row));
                 // In a secondary datacenter, global tokens are those of the primary's auth method.
                 let own: Vec<_> = issued
                     .filter(|it| !self.is_secondary || !it.is_global())
@@ -255,6 +270,19 @@ impl Writer<'_> {
         }
         self.rows.insert(Row { create: old.map_or(at, |it| it.create), modify: at, ..row }.into());
         self.effects.touch(Topic);
+    }
+
+    /// Removes a row that its source no longer has. A global auth method takes the local tokens of its logins along.
+    fn remove_copy(&mut self, key: RowKey) {
+        if let Some(method) =
+            self.rows.get(key).filter(|it| key.0 == Kind::AuthMethod && it.is_global())
+        {
+            let issued =
+                self.rows.by_key.values().filter(|it| it.belongs_to(method) && !it.is_global());
+            let issued: Vec<_> = issued.map(|it| it.key()).collect();
+            issued.into_iter().for_each(|it| self.remove(it));
+        }
+        self.remove(key);
     }
 
     fn remove(&mut self, key: RowKey) {

@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 use tribune_base::cbor;
 
 use super::Federation;
-use crate::acl::{self, Body, RowKey, Token};
+use crate::acl::{self, RowKey, Token};
 use crate::table::Snapshot;
 
 /// Identifies a global row. A folder sorts before its keys.
@@ -30,7 +30,7 @@ pub enum Name {
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(flat)]
 pub enum Content {
-    /// A row of access control, without a sealed secret.
+    /// A row of access control. Its source leaves out what it has sealed.
     #[n(1)]
     Acl(#[n(0)] Box<acl::Row>),
     /// A standing other than the default.
@@ -61,7 +61,9 @@ impl Content {
     /// Whether two rows have the same effect. The built-in token of each cluster has its own time of creation.
     pub fn is_equivalent(a: Option<&Self>, b: Option<&Self>) -> bool {
         let (Some(Self::Acl(a)), Some(Self::Acl(b))) = (a, b) else { return a == b };
-        let (Some(token), Some(other)) = (a.token(), b.token()) else { return a.same(b) };
+        let (Some(token), Some(other)) = (a.token(), b.token()) else {
+            return a.without_sealed().same(&b.without_sealed());
+        };
         a.description == b.description
             && *token == Token { created: token.created, ..other.clone() }
     }
@@ -72,11 +74,8 @@ impl Snapshot {
     pub fn global_row(&self, name: &Name) -> Option<Content> {
         match name {
             Name::Acl(key) => {
-                let mut row = self.all().acl_row(*key).filter(|it| it.is_global())?.clone();
-                if let Body::Token(token) = &mut row.body {
-                    token.secret.sealed = None;
-                }
-                Some(Content::Acl(row.into()))
+                let row = self.all().acl_row(*key).filter(|it| it.is_global())?;
+                Some(Content::Acl(row.without_sealed().into()))
             }
             Name::Datacenter(name) => {
                 self.federation()?.standings.get(name).copied().map(Content::Datacenter)

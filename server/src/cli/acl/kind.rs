@@ -185,7 +185,8 @@ static AUTH_METHOD: Kind = Kind {
     name: "auth-method", plural: "auth-methods", key: "Name", heading: Some("Name"),
     fields: &[
         ("Name", Always), ("Type", Always), ("DisplayName", IfSet), ("Description", Always),
-        ("MaxTokenTTL", IfSet), ("TokenLocality", IfSet), ("Create Index", Meta), ("Modify Index", Meta),
+        ("MaxTokenTTL", IfSet), ("TokenLocality", IfSet), ("Global", IfSet),
+        ("Create Index", Meta), ("Modify Index", Meta),
     ],
     flags: &[&[
         ("type", &[Create], Required("Type"), "jwt, kubernetes or oidc"),
@@ -193,6 +194,7 @@ static AUTH_METHOD: Kind = Kind {
         ("display-name", WRITE, Text("DisplayName"), "The name in the web interface"),
         ("max-token-ttl", WRITE, Text("MaxTokenTTL"), "The time after which the tokens of logins are deleted"),
         ("token-locality", WRITE, Text("TokenLocality"), "Whether those tokens are local or global [default: local]"),
+        ("global", &[Create], True("Global"), "All datacenters get the method and its binding rules"),
         ("config", WRITE, Json("Config"), "The configuration as JSON, @FILE, or - for the standard input"),
         ("kubernetes-host", WRITE, Text("Config.Host"), "The URL of the Kubernetes API"),
         ("kubernetes-ca-cert", WRITE, Content("Config.CACert"), "Its certificate authority as PEM, or @FILE"),

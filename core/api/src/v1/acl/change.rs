@@ -34,7 +34,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether a secondary datacenter passes the change on to the primary one, in some state.
+    /// Whether a secondary datacenter without a record of its federation passes the change on, in some state.
     pub fn may_be_global(&self) -> bool {
         match self {
             Self::Bootstrap(_) | Self::Clone(..) | Self::Logout => true,
@@ -50,12 +50,15 @@ impl Change {
     /// may be a new one of the primary.
     pub fn is_global(&self, state: &Snapshot, caller: Option<Uuid>) -> bool {
         let target = match self {
+            Self::Create(draft) if draft.row.kind() == Kind::BindingRule => {
+                &Target::Name(Kind::AuthMethod, draft.row.auth_method().to_owned())
+            }
             Self::Bootstrap(_) | Self::Create(_) | Self::Login(_) => return self.may_be_global(),
             Self::Update(target, _) | Self::Delete(target) => target,
             Self::Clone(id, _) => &Target::Id(Kind::Token, *id),
             Self::Logout => &Target::Id(Kind::Token, caller.unwrap_or_default()),
         };
-        self.may_be_global() && target.find(state.all()).is_none_or(Row::is_global)
+        target.find(state.all()).map_or_else(|| self.may_be_global(), Row::is_global)
     }
 }
 
@@ -209,10 +212,24 @@ impl Server<'_> {
             row.kind() != Kind::BindingRule || !row.auth_method().is_empty(),
             "Invalid Binding Rule: no AuthMethod is set",
         )?;
-        // Clients of the original also replace an auth method by creating it again.
-        let same_name = Target::Name(Kind::AuthMethod, row.name.clone());
-        if row.kind() == Kind::AuthMethod && same_name.find(self.state.all()).is_some() {
-            return self.update(&same_name, Draft { row, secret, ttl });
+        if let Body::BindingRule(rule) = &mut row.body {
+            let method = self.state.all().acl_row_named(Kind::AuthMethod, &rule.auth_method);
+            rule.global_method = method.and_then(Row::global_method);
+        } else if row.kind() == Kind::AuthMethod {
+            // Clients of the original also replace an auth method by creating it again.
+            let same_name = Target::Name(Kind::AuthMethod, row.name.clone());
+            if let Some(old) = same_name.find(self.state.all()) {
+                require(old.is_global() == row.is_global(), GLOBAL_IS_IMMUTABLE)?;
+                return self.update(&same_name, Draft { row, secret, ttl });
+            }
+            let own = &self.context.datacenter;
+            require(
+                !row.is_global() || self.state.federation().is_some(),
+                format!(
+                    "Invalid Auth Method: Global needs a record of the federation. Create that with `tribune \
+                     datacenter promote {own}`"
+                ),
+            )?;
         }
         self.add(row, secret)
     }
@@ -294,13 +311,19 @@ impl Server<'_> {
                 written = Written::with_secret(self.context.reveal_secret(&old.secret).as_ref());
             }
             (Body::AuthMethod(old), Body::AuthMethod(new)) => {
+                // Clients of the original do not know the field.
+                require(old.global.is_some() || new.global.is_none(), GLOBAL_IS_IMMUTABLE)?;
+                new.global = old.global;
                 new.credential.clone_from(&old.credential);
                 if secret.is_none() && old.kind == new.kind {
                     self.check_same_recipient(id, old, new)?;
                 }
             }
-            (Body::BindingRule(old), Body::BindingRule(new)) if new.auth_method.is_empty() => {
-                new.auth_method.clone_from(&old.auth_method);
+            (Body::BindingRule(old), Body::BindingRule(new)) => {
+                new.global_method = old.global_method;
+                if new.auth_method.is_empty() {
+                    new.auth_method.clone_from(&old.auth_method);
+                }
             }
             _ => {}
         }
@@ -310,11 +333,9 @@ impl Server<'_> {
 
     fn seal_credential(&self, row: &mut Row, credential: Option<&Secret>) -> Result<(), Error> {
         if let (Body::AuthMethod(method), Some(credential)) = (&mut row.body, credential) {
-            method.credential =
-                self.context.cluster_keys.seal(&row.id.0.to_be_bytes(), credential.borrowed());
-            if method.credential.is_none() {
-                let text = "This server does not have the cluster key yet; try again";
-                return Err(Error::Refused(text.to_owned()));
+            method.credential = Some(self.context.seal_credential(row.id, credential)?);
+            if let Some(global) = &mut method.global {
+                global.credential_set = Some(self.now);
             }
         }
         Ok(())
@@ -334,3 +355,5 @@ fn check_lifetime(lifetime: Duration, max: Duration) -> Result<(), Error> {
 }
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);
+
+const GLOBAL_IS_IMMUTABLE: &str = "Invalid Auth Method: one with this name exists, and its field Global cannot change. Use another name, or delete it first";

@@ -106,6 +106,7 @@ impl Draft {
                 it.token_ttl = field.duration()?;
             }
             ("tokenlocality", Body::AuthMethod(it)) => it.token_locality = field.string()?,
+            ("global", Body::AuthMethod(it)) => it.global = field.bool()?.then(Default::default),
             ("config", Body::AuthMethod(it)) => {
                 let config = field.object("map[string]interface {}")?.cloned().unwrap_or_default();
                 it.config = Value::from(config).to_string();

@@ -8,7 +8,7 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor, json};
 use tribune_state::Snapshot;
-use tribune_state::acl::{ANONYMOUS_SECRET, Body, Row, RowKey};
+use tribune_state::acl::{ANONYMOUS_SECRET, Row, RowKey};
 
 use super::{Mode, Query};
 use crate::ask::Ask;
@@ -150,13 +150,11 @@ impl Changes {
         // Such an index is one of an earlier cluster.
         let after =
             if (state.restored_at()..=state.index()).contains(&after) { after } else { Index(0) };
-        let global = || cx.snapshot.acl_rows().filter(|it| it.is_global() || bug!(A10));
-        let mut written: Vec<_> = global().filter(|it| after < it.modify).cloned().collect();
-        for row in &mut written {
-            if let Body::Token(token) = &mut row.body {
-                token.secret.sealed = None;
-            }
-        }
+        // Only a datacenter that follows the record of the federation gets auth methods.
+        let is_copied =
+            |it: &&Row| it.is_global() && (it.token().is_some() || it.global_method().is_none());
+        let global = || cx.snapshot.acl_rows().filter(|it| is_copied(it) || bug!(A10));
+        let written = global().filter(|it| after < it.modify).map(Row::without_sealed).collect();
         let remaining = (after == Index(0) || after < state.acl_status().removed)
             .then(|| global().map(Row::key).collect());
         Answer::new(Content::None, cbor::encode(&Self { written, remaining }))

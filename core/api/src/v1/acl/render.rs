@@ -101,7 +101,7 @@ impl Shown {
             Body::AuthMethod(it) => {
                 fields!(json, "Name": name, "Type": it.kind, "DisplayName"?: it.display_name);
                 fields!(json, "Description"?: description, "MaxTokenTTL"?: it.token_ttl);
-                fields!(json, "TokenLocality"?: it.token_locality);
+                fields!(json, "TokenLocality"?: it.token_locality, "Global"?: it.global.map(|_| true));
                 fields!(json, "Config"?: self.is_whole.then(|| Raw(self.config(it))));
             }
             Body::BindingRule(it) => {

@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 
+use tribune_acl::Sealed;
 use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
 use tribune_state::acl::{ANONYMOUS_SECRET, AuthMethod, StoredSecret};
 
 use crate::plan::Context;
+use crate::wire::error::Error;
 use crate::wire::parameter::decode;
 
 /// What clients see instead of a secret.
@@ -44,10 +46,19 @@ impl Context {
         opened.or_else(|| known.find(|it| it.digest() == stored.digest).map(|it| it.owned()))
     }
 
+    /// The secret of the auth method with this `id` in the form for the state.
+    pub(crate) fn seal_credential(&self, id: Uuid, secret: &Secret) -> Result<Sealed, Error> {
+        self.cluster_keys.seal(&id.0.to_be_bytes(), secret.borrowed()).ok_or_else(no_cluster_key)
+    }
+
     /// The secret of the auth method with this `id`, if it has one and this server has its key.
     pub(crate) fn reveal_credential(&self, id: Uuid, method: &AuthMethod) -> Option<Secret> {
         self.cluster_keys.open(&id.0.to_be_bytes(), method.credential.as_ref()?)
     }
+}
+
+pub(crate) fn no_cluster_key() -> Error {
+    Error::Refused("This server does not have the cluster key yet; try again".to_owned())
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl Journal {
         let findings = server.state.all().acl_rows_of(Kind::AuthMethod).filter_map(|row| {
             let (name, Body::AuthMethod(method)) = (&row.name, &row.body) else { return None };
             // A follower may be waiting for a new key.
-            if server.leads && method.credential.is_some() && context.reveal_credential(row.id, method).is_none() {
+            if server.leads && method.needs_credential() && context.reveal_credential(row.id, method).is_none() {
                 let field = credential_field(method);
                 let problem = format!("The {field} of the auth method {name} is encrypted with another cluster key.");
                 let advice = "Give the method its whole configuration again, with `tribune acl auth-method update`.";

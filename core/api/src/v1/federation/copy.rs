@@ -7,17 +7,20 @@ use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::{Access, Resource};
-use tribune_base::id::Index;
-use tribune_base::secret::Digest;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor};
 use tribune_state::Snapshot;
-use tribune_state::federation::{Epoch, Lineage, Page};
+use tribune_state::acl::{AuthMethod, Body, Kind, Row};
+use tribune_state::federation::{self, Epoch, Lineage, Page};
 
 use super::Query;
 use crate::evaluate::Answer;
 use crate::plan::{Context, Read};
 use crate::v1::acl::AgentToken;
+use crate::v1::acl::secret::no_cluster_key;
+use crate::wire::error::Error;
 use crate::wire::http::Content;
 
 /// The request.
@@ -50,13 +53,16 @@ pub struct PageAnswer {
     pub lineage: Option<Lineage>,
     /// The changes, if the source can tell them.
     #[n(2)]
-    pub page: Option<Page>,
+    page: Option<Page>,
     /// The replication token of the source.
     #[n(3)]
     pub token: Option<Digest>,
     /// Whether it has [`ANY_OPEN`] among its relatives.
     #[n(4)]
     pub is_open: bool,
+    /// The credentials of the auth methods in the page, by their ids.
+    #[n(5)]
+    credentials: Vec<(Uuid, Secret)>,
 }
 
 /// Among [`relatives`], each datacenter that has neither access control nor another one as its `primary_datacenter`.
@@ -112,16 +118,56 @@ impl PageRequest {
         own.epoch().number < epoch.number || own.epoch() == epoch && !has_news
     }
 
-    pub(super) fn answer(&self, state: &Snapshot, context: &Context) -> Answer {
+    pub(super) fn answer(&self, state: &Snapshot, context: &Context) -> Result<Answer, Error> {
         let other = state.federation().filter(|it| Some(it.epoch()) != self.epoch.as_ref());
+        let mut page = self.after.and_then(|it| state.page_after(it));
+        let mut credentials = Vec::new();
+        for (id, _) in page.iter_mut().flat_map(auth_methods) {
+            let row = state.all().acl_row((Kind::AuthMethod, id));
+            let Some(Body::AuthMethod(method)) = row.map(|it| &it.body) else { continue };
+            match context.reveal_credential(id, method) {
+                Some(secret) => credentials.push((id, secret)),
+                None if method.credential.is_some() && context.cluster_keys.0.is_empty() => {
+                    return Err(no_cluster_key());
+                }
+                // A lost credential must not stop the revocations that follow it.
+                None => {}
+            }
+        }
         let answer = PageAnswer {
             lineage: other.map(|it| it.position().lineage.clone()),
-            page: self.after.and_then(|it| state.page_after(it)),
+            page,
             token: own_token(context),
             is_open: relatives(state, context).contains(ANY_OPEN),
+            credentials,
         };
-        Answer::new(Content::None, cbor::encode(&answer))
+        Ok(Answer::new(Content::None, cbor::encode(&answer)))
     }
+}
+
+impl PageAnswer {
+    /// The changes for the log of this datacenter, with its own key on each credential.
+    ///
+    /// # Errors
+    ///
+    /// This server has no key.
+    pub fn into_page(mut self, context: &Context) -> Result<Option<Page>, Error> {
+        for (id, method) in self.page.iter_mut().flat_map(auth_methods) {
+            if let Some((_, secret)) = self.credentials.iter().find(|it| it.0 == id) {
+                method.credential = Some(context.seal_credential(id, secret)?);
+            }
+        }
+        Ok(self.page)
+    }
+}
+
+/// The auth methods in a page, with their ids.
+fn auth_methods(page: &mut Page) -> impl Iterator<Item = (Uuid, &mut AuthMethod)> {
+    page.updates.iter_mut().filter_map(|update| {
+        let Some(federation::Content::Acl(row)) = &mut update.content else { return None };
+        let Row { id, body: Body::AuthMethod(method), .. } = &mut **row else { return None };
+        Some((*id, method))
+    })
 }
 
 fn own_token(context: &Context) -> Option<Digest> {

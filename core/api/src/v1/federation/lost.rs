@@ -31,7 +31,7 @@ pub struct LostChange {
     /// For `DELETE /v1/federation/lost/:id`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// `token`, `policy`, `role`, `datacenter`, `folder` or `key`.
+    /// `token`, `policy`, `role`, `auth method`, `binding rule`, `datacenter`, `folder` or `key`.
     pub kind: String,
     /// The id of a row of access control, or the name of another row.
     pub name: String,
@@ -70,6 +70,9 @@ struct AclRow {
     row: Row,
     #[n(1)]
     exists: bool,
+    /// The other endpoints delete an auth method by its name, which a local one may have too.
+    #[cbor(n(2), default)]
+    is_deletion: bool,
 }
 
 impl LostChanges {
@@ -139,9 +142,18 @@ impl Repetition {
         name: &Name,
         content: Option<&Content>,
     ) -> Self {
+        if let (Name::Acl(key @ (Kind::AuthMethod, _)), None) = (name, content)
+            && let Some(row) = state.all().acl_row(*key)
+        {
+            return Self::of_row(&AclRow {
+                row: row.without_sealed(),
+                exists: true,
+                is_deletion: true,
+            });
+        }
         let below =
             |path: &str, name: &[u8]| format!("{path}{}", percent_encode(name, NON_ALPHANUMERIC));
-        let mut path = match name {
+        let path = match name {
             Name::Acl((kind, id)) => format!("/v1/acl/{}/{id}", kind.name().replace(' ', "-")),
             Name::Datacenter(name) => below("/v1/federation/drain/", name.as_bytes()),
             Name::Folder(name) => below("/v1/federation/folder/", name.as_bytes()),
@@ -152,8 +164,7 @@ impl Repetition {
             Some(Content::Acl(row)) => {
                 let exists = state.all().acl_row(row.key()).is_some();
                 let row = without_dead_links(state, federation, row);
-                "/v1/federation/acl-row".clone_into(&mut path);
-                body = json::base64(&cbor::encode(&AclRow { row, exists }));
+                return Self::of_row(&AclRow { row, exists, is_deletion: false });
             }
             Some(Content::Key(value, flags)) => {
                 (query, body) = (format!("flags={flags}"), json::base64(value));
@@ -162,6 +173,15 @@ impl Repetition {
         }
         let method = if content.is_some() { "PUT" } else { "DELETE" }.to_owned();
         Self { method, path, query, body }
+    }
+
+    fn of_row(row: &AclRow) -> Self {
+        Self {
+            method: "PUT".to_owned(),
+            path: "/v1/federation/acl-row".to_owned(),
+            query: String::new(),
+            body: json::base64(&cbor::encode(row)),
+        }
     }
 }
 
@@ -186,9 +206,13 @@ pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
         return Err(Error::NoAcl);
     }
     let body = cbor::decode::<AclRow>(&ask.request.body).ok().filter(|it| it.row.is_global());
-    let AclRow { row, exists } =
+    let AclRow { row, exists, is_deletion } =
         body.ok_or_else(|| Error::bad("The body is not that of a lost change"))?;
-    ask.commit(if exists {
+    // A sealed credential must not be combined with another issuer.
+    let row = row.without_sealed();
+    ask.commit(if is_deletion {
+        acl::Command::Delete(row.key())
+    } else if exists {
         acl::Command::Update(row.into())
     } else {
         acl::Command::Create(row.into())

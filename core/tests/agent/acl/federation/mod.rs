@@ -1,6 +1,7 @@
 //! Three datacenters with a record of their federation.
 
 mod exactly_once;
+mod logins;
 mod protocol;
 mod writes;
 

@@ -81,12 +81,14 @@ pub(super) fn shown(row: &Row, links: &Links, cx: &QueryContext<'_>) -> AclRow {
         Body::AuthMethod(it) => {
             let lifetime = (!it.token_ttl.is_zero()).then(|| duration::format(it.token_ttl));
             let lifetime = ("Lifetime of tokens", text(&lifetime.unwrap_or_default(), "unlimited"));
-            vec![
+            let mut facts = vec![
                 ("Type", text(&it.kind, "")),
                 description,
                 scope(it.token_locality != "global"),
                 lifetime,
-            ]
+            ];
+            facts.extend(it.global.map(|_| ("Datacenters", text("all", ""))));
+            facts
         }
         Body::BindingRule(it) => vec![
             ("Auth method", tags),

@@ -180,7 +180,7 @@ impl Audience {
         let [first, second, third] =
             ENTRY_KINDS.map(|kind| match &self.feeds.get(&Source::Entries(kind))?.rows {
                 Some(Rows::Entries(entries)) => Some(entries),
-                Some(Rows::Instances(_)) | None => None,
+                Some(Rows::Instances(_) | Rows::Drained(_)) | None => None,
             });
         Some([first?, second?, third?])
     }
@@ -220,7 +220,8 @@ impl Audience {
     /// Starts the feeds that a route needs, and ends those that no route needs any more.
     fn set_route(&mut self, cx: &mut Cx, name: &Arc<str>, route: Option<Route>) {
         let sources = |route: &Option<Route>| -> BTreeSet<_> {
-            route.iter().flat_map(Route::targets).map(source_of).collect()
+            let drained = route.iter().filter(|it| it.spans_datacenters()).map(|_| Source::Drained);
+            route.iter().flat_map(Route::targets).map(source_of).chain(drained).collect()
         };
         let Some(followed) = self.names.get_mut(name) else { return };
         let (before, after) = (sources(&followed.route), sources(&route));
@@ -300,17 +301,20 @@ impl Audience {
     fn splits<'a>(&'a self, cx: &Cx, route: &'a Route, is_first: bool) -> Option<Vec<Split<'a>>> {
         let (mut splits, mut is_unknown) = (Vec::new(), false);
         for (share, targets) in &route.splits {
-            let mut tiers = Vec::<((bool, bool), _)>::new();
+            let mut tiers = Vec::<((bool, bool, bool), _)>::new();
             for target in targets {
                 let is_remote = !target.selection.datacenter.is_empty();
                 match self.state_of(target) {
                     (Some(instances), error) => {
                         let tier = Tier::of(target, instances, self.preferred_zone(cx, target));
                         let is_silent = is_remote && error.is_some();
-                        tiers.extend(tier.map(|it| ((it.has_only_kept(), is_silent), it)));
+                        let is_drained = self.is_drained(cx, target);
+                        tiers.extend(
+                            tier.map(|it| ((it.has_only_kept(), is_silent, is_drained), it)),
+                        );
                     }
                     // The first calls of a new program wait for a target that may have healthy instances.
-                    (None, None) if is_first && tiers.iter().all(|((is_kept, _), _)| *is_kept) => {
+                    (None, None) if is_first && tiers.iter().all(|((is_kept, ..), _)| *is_kept) => {
                         return None;
                     }
                     (None, _) if !tiers.is_empty() => {}
@@ -320,7 +324,7 @@ impl Audience {
                 }
             }
             // Envoy stays with a priority until it is empty, so a datacenter that does not answer comes after the
-            // others. Instances that are known to fail come last.
+            // others, also after the drained ones. Instances that are known to fail come last.
             tiers.sort_by_key(|it| it.0);
             if !tiers.is_empty() {
                 let tiers = tiers.into_iter().map(|it| it.1).collect();
@@ -328,6 +332,14 @@ impl Audience {
             }
         }
         Some(splits).filter(|it| !it.is_empty() || !is_unknown)
+    }
+
+    /// A drain only changes the order of targets, so the endpoints do not wait for this list.
+    fn is_drained(&self, cx: &Cx, target: &Target) -> bool {
+        let rows = self.feeds.get(&Source::Drained).and_then(|it| it.rows.as_ref());
+        let Some(Rows::Drained(names)) = rows else { return false };
+        let name = &target.selection.datacenter;
+        names.contains(if name.is_empty() { &cx.zone.datacenter } else { name })
     }
 
     /// Where the clients are, if the resolver of a target says that they prefer their own zone.

@@ -77,7 +77,7 @@ impl Feed {
             return false;
         }
         self.rows_len = match &rows {
-            Rows::Entries(_) => 8 * body_len,
+            Rows::Entries(_) | Rows::Drained(_) => 8 * body_len,
             Rows::Instances(it) => size_of_val(&it.all[..]),
         };
         let is_changed = self.rows.as_ref() != Some(&rows);

@@ -66,6 +66,14 @@ impl Route {
         Self { splits: vec![(1.0, vec![target])], problems: BTreeSet::new() }
     }
 
+    /// Whether a failover chooses between datacenters, so that a drain matters.
+    pub(crate) fn spans_datacenters(&self) -> bool {
+        let spans = |targets: &[Target]| {
+            targets.windows(2).any(|it| it[0].selection.datacenter != it[1].selection.datacenter)
+        };
+        self.splits.iter().any(|it| spans(&it.1))
+    }
+
     /// The route of a service at an agent of `datacenter`.
     pub(crate) fn of(service: &str, policy: Policy<'_>, datacenter: &str) -> Self {
         let mut builder = Builder { policy, datacenter, route: Self::default(), count: 0 };

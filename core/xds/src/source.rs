@@ -25,6 +25,8 @@ pub(crate) enum Source {
     /// All configuration entries of a kind.
     Entries(&'static str),
     Instances(Selection),
+    /// The names of the drained datacenters.
+    Drained,
 }
 
 /// Instances of a service. An empty text selects all, or the own datacenter.
@@ -90,6 +92,7 @@ pub(crate) struct Answer {
 pub(crate) enum Rows {
     Entries(Entries),
     Instances(Instances),
+    Drained(Vec<String>),
 }
 
 /// Why a query has no rows. Each variant has the text of the error.
@@ -113,6 +116,7 @@ impl Source {
         let mut parameters = "stale".to_owned();
         let path = match self {
             Self::Entries(kind) => format!("/v1/config/{kind}"),
+            Self::Drained => "/v1/federation/drained".to_owned(),
             Self::Instances(Selection { service, tag, filter, datacenter }) => {
                 // The API knows no named ports.
                 let tag = if TagAndPort::in_tag(tag).is_some() { "" } else { tag };
@@ -180,6 +184,7 @@ impl Query {
     fn rows(&self, response: &Response) -> Result<Rows, Failure> {
         let rows = match &self.source {
             Source::Entries(kind) => Entries::parse(kind, &response.body).map(Rows::Entries),
+            Source::Drained => serde_json::from_slice(&response.body).map(Rows::Drained),
             Source::Instances(Selection { tag, .. }) => {
                 let is_filtered = response.headers.iter().any(|it| it.0 == FILTERED);
                 let fails_open =

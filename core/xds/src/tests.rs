@@ -199,6 +199,26 @@ fn listeners_and_clusters_come_all_together_and_before_the_instances_are_known()
 }
 
 #[test]
+fn drained_datacenters_come_after_the_other_targets_of_a_failover() {
+    let mut world = World::following("1");
+    assert!(world.queries.values().all(|it| key_of(it) != "drained"));
+    world.set("web&dc=dc2", "2");
+    world.set("web&dc=dc3", "3");
+    let resolver =
+        json!([{ "Name": "web", "Failover": { "*": { "Datacenters": ["dc2", "dc3"] } } }]);
+    world.set_entries(&resolver, &json!([]));
+    world.expect("1=100 | 2=100 | 3=100");
+    world.respond("drained", list(&json!(["dc2"])));
+    world.expect("1=100 | 3=100 | 2=100");
+    world.respond("drained", list(&json!(["dc1", "dc2"])));
+    world.expect("3=100 | 1=100 | 2=100");
+    world.respond("drained", Error::NoServers);
+    assert_eq!(world.next("web"), None);
+    world.respond("drained", list(&json!([])));
+    world.expect("1=100 | 2=100 | 3=100");
+}
+
+#[test]
 fn endpoints_follow_health_and_weights_without_the_unusable_instances() {
     let mut world = World::following("1");
     world.set("web", "1*6 1*2 2*3 3*9:warning 4:critical 5:unknown 6*0 0 70000");

@@ -44,6 +44,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Delete.at("/v1/federation/drain/", |ask| {
         ask.commit(Command::SetStanding(datacenter(ask)?, Standing::Active))
     }),
+    Get.at("/v1/federation/drained", |ask| ask.read(Query::Drained)).with(Properties::DEFAULT),
     Get.at("/v1/federation/lost", |ask| {
         ask.read(Query::Lost { skip: ask.number("skip")?.unwrap_or(0) })
     })
@@ -65,6 +66,8 @@ pub enum Query {
         /// The time of the server that answers.
         now: WallTime,
     },
+    /// The names of the drained datacenters.
+    Drained,
     /// The lost changes.
     Lost {
         /// How many to leave out at the beginning.
@@ -82,6 +85,8 @@ impl Evaluate for Query {
     fn needs(&self, _: &Context, needs: &mut Needs<'_>) {
         match self {
             Self::Status { .. } => needs.read(Resource::Operator, ""),
+            // Any caller may list the datacenters, and xDS asks with the token of its client.
+            Self::Drained => {}
             // These have keys of all folders, and the hashes of tokens.
             Self::Lost { .. } | Self::Page(_) => needs.management(),
         }
@@ -91,6 +96,7 @@ impl Evaluate for Query {
         let state = cx.snapshot.snapshot();
         let json = match self {
             Self::Status { now } => serde_json::to_vec(&Status::of(state, cx.context, *now)),
+            Self::Drained => serde_json::to_vec(&status::drained(state)),
             Self::Lost { skip } => serde_json::to_vec(&LostChanges::of(state, *skip)),
             Self::Page(request) => return request.answer(state, cx.context),
         };
@@ -100,7 +106,9 @@ impl Evaluate for Query {
     fn waits(&self, rows: Reader<'_>, known: Index) -> bool {
         match self {
             Self::Page(request) => request.waits(rows.snapshot()),
-            Self::Status { .. } | Self::Lost { .. } => self.version(rows.snapshot()) <= known,
+            Self::Status { .. } | Self::Drained | Self::Lost { .. } => {
+                self.version(rows.snapshot()) <= known
+            }
         }
     }
 
@@ -109,7 +117,8 @@ impl Evaluate for Query {
     }
 
     fn may_hide_changes(&self) -> bool {
-        false
+        // Each global write changes the index.
+        *self == Self::Drained
     }
 
     fn is_discovery(&self) -> bool {

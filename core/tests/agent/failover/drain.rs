@@ -96,3 +96,22 @@ fn a_drain_takes_effect_in_a_secondary() {
     set_drain(&mut world, Put, "dc2");
     assert_eq!(found(&get(&mut world, "b1", QUERY)), answer("dc3", 1, &["c1"]));
 }
+
+#[test]
+fn a_blocking_query_for_the_drained_datacenters_ends_with_a_drain_and_with_nothing_else() {
+    let mut world = world();
+    let path = "/v1/federation/drained";
+    for at in [CLIENT, "c1"] {
+        let before = get(&mut world, at, path);
+        assert_eq!(&before.body[..], b"[]");
+        let index = before.meta.unwrap().index.0;
+        let asked = world.ask(at, Method::Get, &format!("{path}?stale&index={index}&wait=5m"), "");
+        world.run(secs(1));
+        assert_eq!(world.put("n1", &format!("/v1/federation/folder/{at}/"), "").0, 200);
+        world.run(secs(10));
+        assert!(!world.is_answered(&asked));
+        set_drain(&mut world, Put, "dc2");
+        assert_eq!(&world.reply(asked).body[..], br#"["dc2"]"#);
+        set_drain(&mut world, Delete, "dc2");
+    }
+}

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tribune_base::time::WallTime;
 use tribune_state::Snapshot;
-use tribune_state::federation::Standing;
+use tribune_state::federation::{Federation, Standing};
 
 use super::relatives;
 use crate::plan::Context;
@@ -79,8 +79,7 @@ impl Status {
             (status.copied, status.is_complete) = (position.complete, federation.is_whole());
             status.confirmed = position.confirmed.as_ref().map(|it| it.0.0);
             status.folders = federation.folders().to_vec();
-            let draining = federation.standings().filter(|it| it.1 == Standing::Draining);
-            status.draining = draining.map(|it| it.0.to_owned()).collect();
+            status.draining = drained(state);
             status.lost = federation.lost_count();
         }
         status.confirmed.take_if(|_| status.is_primary);
@@ -135,4 +134,10 @@ impl Status {
         let key = |it: &Self| (it.epoch, it.epoch_began, it.primary_founded);
         key(self) == key(other) && (self.epoch == 0 || self.primary == other.primary)
     }
+}
+
+/// The names of the drained datacenters.
+pub(super) fn drained(state: &Snapshot) -> Vec<String> {
+    let standings = state.federation().into_iter().flat_map(Federation::standings);
+    standings.filter(|it| it.1 == Standing::Draining).map(|it| it.0.to_owned()).collect()
 }

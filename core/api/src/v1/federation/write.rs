@@ -14,6 +14,7 @@ use super::Query;
 use crate::evaluate::Evaluate as _;
 use crate::held;
 use crate::plan::{Consistency, Read, WriteAnswer};
+use crate::v1::ui;
 use crate::wire::error::Error;
 use crate::wire::http::{OwnedRequest, PRIMARY_ANSWER, Request, Response};
 
@@ -82,11 +83,7 @@ impl PassedWrite {
                 query.extend(["&", pair]);
             }
         }
-        // A form of the web interface names its datacenter in its path.
-        let path = match request.path.strip_prefix("/ui/").and_then(|it| it.split_once('/')) {
-            Some((_, rest)) => format!("/ui/{primary}/{rest}"),
-            None => request.path.to_owned(),
-        };
+        let path = ui::in_datacenter(request.path, primary);
         OwnedRequest { path, query, ..request.to_owned(node) }
     }
 

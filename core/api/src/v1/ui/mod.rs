@@ -255,6 +255,14 @@ impl<'a> Path<'a> {
     }
 }
 
+/// The path of the same page in another datacenter. A path that is no page stays as it is.
+pub(crate) fn in_datacenter(path: &str, datacenter: &str) -> String {
+    match Path::parse(path) {
+        Some(Path { section, rest, .. }) => format!("/ui/{datacenter}/{section}/{rest}"),
+        None => path.to_owned(),
+    }
+}
+
 fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     let Some(path) = Path::parse(ask.request.path) else { return Ok(first_page(ask)) };
     if path.section == "assets"

@@ -22,6 +22,7 @@ mod status;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use tribune_api::diagnosis::list;
@@ -60,6 +61,15 @@ pub struct Policy {
     pub written_at: u64,
     /// An index that is older than a verification takes, or 0.
     pub settled_at: u64,
+}
+
+/// The instances of one datacenter before the write.
+#[derive(Debug)]
+pub struct Site {
+    /// With the indexes of that datacenter.
+    pub policy: Policy,
+    /// Each subject with its instances.
+    pub subjects: Vec<(Subject, Vec<InstanceStatus>)>,
 }
 
 /// What the command has read, in the order of the fields.
@@ -115,12 +125,19 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Takes each subject with its instances before the write.
-    pub fn new(policy: Policy, before: Vec<(Subject, Vec<InstanceStatus>)>) -> Self {
+    /// Takes the datacenters that have the keys, that of the command first.
+    pub fn new(sites: Vec<Site>) -> Self {
+        let policy = sites.first().map(|it| it.policy).unwrap_or_default();
+        let mut before = Vec::new();
+        for Site { policy, subjects } in sites {
+            before.extend(
+                subjects.into_iter().map(|(subject, statuses)| (subject, statuses, policy)),
+            );
+        }
         let may_idle =
             before.iter().flat_map(|it| &it.1).any(|it| it.session.is_some() && it.reads_keys);
         let (mut groups, mut idle, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
-        for (subject, statuses) in before {
+        for (subject, statuses, policy) in before {
             let group = Group::new(subject, &statuses, policy, may_idle);
             if !group.is_concerned() && statuses.is_empty() {
                 idle.push(group.name().to_owned());
@@ -145,6 +162,12 @@ impl Deployment {
     /// The changes are written. `indexes` also has the keys of the directory that needed no change.
     pub fn on_written(&mut self, indexes: BTreeMap<String, u64>) {
         self.indexes = indexes;
+    }
+
+    /// Stops watching the subjects at these positions. Later observations lack them.
+    pub fn leave_out(&mut self, subjects: Range<usize>) {
+        self.groups.drain(subjects);
+        self.steps_max = 0;
     }
 
     /// Whether the next reading has to be a whole one, with the folder. Only such a reading gives a verdict.

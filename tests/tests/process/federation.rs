@@ -6,6 +6,7 @@ use std::thread;
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::delivery::Workplace;
 
 use crate::accidents::finding;
 use crate::compat::assert_described;
@@ -234,4 +235,37 @@ fn sharing_replaces_the_keys_of_another_datacenter_only_by_force_and_keeps_them(
     run(&three, "datacenter share -undo config/");
     run(&two, "kv put config/a own");
     assert_eq!([value(&one, "config/a"), value(&two, "config/a")], ["1", "own"]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_rollout_is_judged_by_the_instances_of_all_datacenters_that_answer() {
+    let [one, two, mut three] = federation();
+    run(&one, "datacenter share shop/");
+    run(&two, "kv put shop/pool 10");
+    let place = Workplace::new(one.http);
+    let instance = |agent: &Agent, id: &str, pool_max: u8| {
+        let line = format!(
+            "env -prefix=shop/ -report=shop -report-id={id} -min-healthy-time=1s -fall-back -cache-dir={id}"
+        );
+        let running = place.spawn_at(
+            agent,
+            &line,
+            &["sh", "-c", &format!("[ $pool -le {pool_max} ] && exec sleep 600")],
+        );
+        eventually("it runs", || run(agent, "delivery status shop").contains("applied"));
+        running
+    };
+    let _instances = [instance(&one, "a", 99), instance(&two, "b", 15)];
+    let apply = |agent: &Agent, pool: &str| {
+        place.write("c/pool", pool);
+        place.spawn_at(agent, "kv apply -prefix=shop/ -verify=shop c", &[])
+    };
+    apply(&one, "20").ends(2, "shop in dc2: b has failed");
+    eventually("the value is back", || value(&two, "shop/pool") == "10");
+    eventually("the instance is back", || run(&two, "delivery status shop").contains("applied"));
+
+    three.kill();
+    let log = apply(&two, "12").ends(0, "Those in dc3 are not verified");
+    assert!(log.contains("shop in dc1: 1 of 1 applied"), "{log}");
 }

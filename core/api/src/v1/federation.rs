@@ -4,6 +4,7 @@
 //! decides which requests move the primary. [`tribune_state::federation`] has the rules.
 
 mod copy;
+mod folder;
 mod lost;
 mod promotion;
 mod status;
@@ -16,6 +17,7 @@ use tribune_state::federation::{self, Cluster, Command, Configured, Standing};
 use tribune_state::{Entry, Reader, Topic};
 
 pub use self::copy::{ANY_OPEN, PageAnswer, PageRequest, is_trusted, relatives};
+pub use self::folder::FolderStatus;
 pub use self::lost::{LostChange, LostChanges, Repetition};
 pub use self::promotion::{Promotion, Report, Step};
 pub use self::status::Status;
@@ -31,6 +33,10 @@ use crate::wire::http::Method::{Delete, Get, Put};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/federation/status", |ask| ask.read(Query::Status { now: WallTime(0) })),
+    Get.at("/v1/federation/sharing", |ask| {
+        ask.read(Query::Sharing(ask.param("prefix").unwrap_or_default().to_owned()))
+    })
+    .with(Properties::DEFAULT),
     Put.at("/v1/federation/begin", |ask| ask.commit(begin(ask))),
     Put.at("/v1/federation/hand-over/", hand_over),
     Put.at("/v1/federation/take-over", |ask| {
@@ -68,6 +74,8 @@ pub enum Query {
     },
     /// The names of the drained datacenters.
     Drained,
+    /// Whether keys with this prefix are shared.
+    Sharing(String),
     /// The lost changes.
     Lost {
         /// How many to leave out at the beginning.
@@ -87,6 +95,8 @@ impl Evaluate for Query {
             Self::Status { .. } => needs.read(Resource::Operator, ""),
             // Any caller may list the datacenters, and xDS asks with the token of its client.
             Self::Drained => {}
+            // A deployment asks with a token for its keys, which may be only some below the prefix.
+            Self::Sharing(_) => {}
             // These have keys of all folders, and the hashes of tokens.
             Self::Lost { .. } | Self::Page(_) => needs.management(),
         }
@@ -97,6 +107,9 @@ impl Evaluate for Query {
         let json = match self {
             Self::Status { now } => serde_json::to_vec(&Status::of(state, cx.context, *now)),
             Self::Drained => serde_json::to_vec(&status::drained(state)),
+            Self::Sharing(prefix) => {
+                serde_json::to_vec(&FolderStatus::of(prefix, state, cx.context))
+            }
             Self::Lost { skip } => serde_json::to_vec(&LostChanges::of(state, *skip)),
             Self::Page(request) => return request.answer(state, cx.context),
         };
@@ -106,7 +119,7 @@ impl Evaluate for Query {
     fn waits(&self, rows: Reader<'_>, known: Index) -> bool {
         match self {
             Self::Page(request) => request.waits(rows.snapshot()),
-            Self::Status { .. } | Self::Drained | Self::Lost { .. } => {
+            Self::Status { .. } | Self::Drained | Self::Sharing(_) | Self::Lost { .. } => {
                 self.version(rows.snapshot()) <= known
             }
         }

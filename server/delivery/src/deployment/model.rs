@@ -191,7 +191,7 @@ impl World {
             _ => {}
         }
         let before = self.subjects(pipeline, statuses);
-        Stage::Begun(Deployment::new(policy, before))
+        Stage::Begun(Deployment::new(vec![super::Site { policy, subjects: before }]))
     }
 
     fn write(&mut self, pipeline: &mut Pipeline, mut deployment: Deployment) -> Stage {

@@ -63,7 +63,8 @@ fn verdict(words: &str, has_changes: bool, instances_min: Option<usize>) -> Stri
     let names = if before.contains('/') { vec!["north", "south"] } else { vec!["shop"] };
     let subjects = names.into_iter().map(|it| Subject::Application(it.into()));
     let groups = |word: &str| word.split('/').map(statuses).collect::<Vec<_>>();
-    let mut deployment = Deployment::new(policy, subjects.zip(groups(before)).collect());
+    let subjects = subjects.zip(groups(before)).collect();
+    let mut deployment = Deployment::new(vec![super::Site { policy, subjects }]);
     let (once, repeated) =
         after.split_once('|').unwrap_or_else(|| (after, after.rsplit(' ').next().unwrap()));
     let words = once.split_whitespace().chain(repeated.split_whitespace().cycle());

@@ -141,7 +141,7 @@ impl Apply {
         let all_keys = source.keys.keys().map(|it| format!("{folder}{it}")).collect();
         let watch =
             Watch::begin(&self.verification, api, folder, all_keys, &changes, written_at, terminal);
-        let watch = watch.await.map_err(|it| refused(&[it]))?;
+        let mut watch = watch.await.map_err(|it| refused(&[it]))?;
 
         let mut writer = Writer::new(api, folder, self.in_parts);
         writer.unchanged.clone_from(&unchanged);
@@ -174,7 +174,11 @@ impl Apply {
                 let exception =
                     format!(", except {unhealthy} that fail their checks and do not count");
                 let exception = if unhealthy == 0 { "" } else { &exception };
-                terminal.line(format!("Success! The instances are healthy{exception}"));
+                let unverified = match watch.unverified() {
+                    [] => String::new(),
+                    names => format!(". Those in {} are not verified", names.join(", ")),
+                };
+                terminal.line(format!("Success! The instances are healthy{exception}{unverified}"));
                 Ok(())
             }
             Verdict::Unverified(cause) if changes.is_empty() => Err(format!(

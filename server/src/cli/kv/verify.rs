@@ -1,26 +1,27 @@
 //! Reads reports, health and the folder after `tribune kv apply` has written. [`Deployment`] decides.
 
+mod copies;
+mod observer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
-use serde_json::Value;
 use tokio::time::sleep;
+use tribune_api::federation::FolderStatus;
 use tribune_base::duration;
-use tribune_base::json::items;
 use tribune_client::ApiClient;
-use tribune_client::follow::BlockingQuery;
-use tribune_client::rows::{Rows, Update};
 use tribune_client::supervisor::signals::{ENDING, Signals};
 use tribune_delivery::deployment::{
-    Condition, Deployment, Folder, InstanceStatus, Observation, Policy, Subject, Verdict,
+    Deployment, Folder, Observation, Policy, Site, Subject, Verdict,
 };
-use tribune_delivery::report::{self, Failure, Reports};
-use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
+use tribune_delivery::report::{self, Failure};
 
+use self::copies::{Copy, SILENCE_MAX, folder_status, other_datacenters};
+use self::observer::{Observer, last_change, newest_older_than};
+use super::Pair;
 use super::change::Change;
-use super::{Pair, path};
 use crate::cli::terminal::Terminal;
 
 #[derive(Args, Debug)]
@@ -49,24 +50,19 @@ pub(super) struct Options {
 
 pub(super) struct Watch {
     deployment: Deployment,
-    observer: Observer,
+    readers: Readers,
     /// `None`: there is nothing to verify, so a signal ends the process.
     signals: Option<Signals>,
 }
 
-/// Reads the instances.
-struct Observer {
-    api: ApiClient,
-    /// The changed keys, or else all of the directory.
-    keys: BTreeSet<String>,
-    applications: Vec<Reports>,
-    services: Vec<Service>,
-}
-
-struct Service {
-    rows: Rows,
-    /// By their ids.
-    statuses: BTreeMap<String, InstanceStatus>,
+/// Reads the instances of all datacenters.
+struct Readers {
+    own: Observer,
+    copies: Vec<Copy>,
+    /// The state of a shared folder after the write.
+    written: Option<FolderStatus>,
+    /// The datacenters with copies that are not watched, because they do not answer.
+    unverified: Vec<String>,
 }
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -81,6 +77,11 @@ impl Options {
 
     pub(super) const fn is_off(&self) -> bool {
         self.verify.is_empty() && self.service.is_empty()
+    }
+
+    fn subjects(&self) -> impl Iterator<Item = Subject> {
+        let applications = self.verify.iter().cloned().map(Subject::Application);
+        applications.chain(self.service.iter().cloned().map(Subject::Service))
     }
 
     fn policy(&self, has_changes: bool, written_at: u64) -> Policy {
@@ -111,15 +112,9 @@ impl Watch {
         written_at: u64,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, String> {
-        let service =
-            |it: &String| Service { rows: Rows::health(api, it), statuses: BTreeMap::new() };
         let changed_keys = changes.iter().map(|it| it.key.clone()).collect();
-        let mut observer = Observer {
-            api: api.clone(),
-            keys: if changes.is_empty() { all_keys.clone() } else { changed_keys },
-            applications: options.verify.iter().map(|it| Reports::new(api, it)).collect(),
-            services: options.service.iter().map(service).collect(),
-        };
+        let keys = if changes.is_empty() { all_keys.clone() } else { changed_keys };
+        let mut observer = Observer::new(api, keys.clone(), &options.verify, &options.service);
         let groups = observer.groups(true).await.map_err(|it| it.to_string())?;
         let reported: Vec<_> =
             observer.applications.iter().map(|it| it.statuses(&all_keys)).collect();
@@ -129,8 +124,6 @@ impl Watch {
             let name = &options.verify[n];
             return Err(format!("no instance of {name} reads any of these keys: check -prefix"));
         }
-        let applications = options.verify.iter().cloned().map(Subject::Application);
-        let subjects = applications.chain(options.service.iter().cloned().map(Subject::Service));
         let mut policy = options.policy(!changes.is_empty(), written_at);
         // The time since a deletion counts too.
         let floor = if changes.is_empty() { last_change(api, folder).await } else { Ok(0) };
@@ -138,17 +131,34 @@ impl Watch {
         let indexes = groups.iter().flatten().map(|it| it.since.max(floor)).collect();
         policy.settled_at =
             newest_older_than(api, indexes, policy.soak + policy.report_expiry).await;
-        let deployment = Deployment::new(policy, subjects.zip(groups).collect());
+        let mut sites = vec![Site { policy, subjects: options.subjects().zip(groups).collect() }];
+        let mut readers =
+            Readers { own: observer, copies: Vec::new(), written: None, unverified: Vec::new() };
+        if !options.is_off() {
+            for name in
+                other_datacenters(api, folder, terminal).await.map_err(|it| it.to_string())?
+            {
+                match Copy::begin(options, api, &name, folder, &keys, policy).await {
+                    Ok(Some((copy, site))) => {
+                        readers.copies.push(copy);
+                        sites.push(site);
+                    }
+                    Ok(None) => {}
+                    Err(error) => readers.give_up(name, &error, terminal),
+                }
+            }
+        }
+        let deployment = Deployment::new(sites);
         let signals = (!options.is_off()).then(|| Signals::new([])).transpose();
         let signals = signals.map_err(|it| format!("cannot handle signals: {it}"))?;
-        let mut watch = Self { deployment, observer, signals };
+        let mut watch = Self { deployment, readers, signals };
         watch.warn(terminal);
         Ok(watch)
     }
 
     /// Shows the progress until there is a verdict. `indexes` has the keys of the directory as the write has left them.
     pub(super) async fn run(
-        mut self,
+        &mut self,
         folder: &str,
         indexes: BTreeMap<String, u64>,
         compare: impl Fn(Vec<Pair>) -> Folder,
@@ -160,9 +170,9 @@ impl Watch {
             let is_whole = self.deployment.needs_whole();
             let reading = async {
                 sleep(pause).await;
-                let mut seen = self.observer.observe(is_whole).await?;
+                let mut seen = self.readers.observe(folder, is_whole).await?;
                 if is_whole {
-                    seen.folder = Some(compare(self.observer.keys(folder).await?));
+                    seen.folder = Some(compare(self.readers.own.keys(folder).await?));
                 }
                 Ok(seen)
             };
@@ -174,7 +184,10 @@ impl Watch {
             let now = start.elapsed();
             let (verdict, progress) = match seen {
                 Ok(seen) => (self.deployment.observe(&seen, now), self.deployment.progress()),
-                Err(error) => (self.deployment.on_error(&error, now), error.to_string()),
+                Err(error) => {
+                    self.leave_out_silent_copy(&error, terminal);
+                    (self.deployment.on_error(&error, now), error.to_string())
+                }
             };
             self.warn(terminal);
             if progress != shown && !progress.is_empty() {
@@ -184,8 +197,25 @@ impl Watch {
             if let Some(verdict) = verdict {
                 return verdict;
             }
-            pause = INTERVAL.max(self.observer.api.retry_after());
+            pause = INTERVAL.max(self.readers.own.api.retry_after());
         }
+    }
+
+    /// The datacenters that have copies of the keys, and whose instances are not verified.
+    pub(super) fn unverified(&self) -> &[String] {
+        &self.readers.unverified
+    }
+
+    /// A deployment must stay possible while one datacenter is down.
+    fn leave_out_silent_copy(&mut self, error: &Failure, terminal: &mut Terminal<'_>) {
+        let Readers { own, copies, .. } = &mut self.readers;
+        let is_silent = |it: &Copy| it.failing_since.is_some_and(|it| SILENCE_MAX <= it.elapsed());
+        let Some(position) = copies.iter().position(is_silent) else { return };
+        let first =
+            own.len() + copies[..position].iter().map(|it| it.observer.len()).sum::<usize>();
+        let copy = copies.remove(position);
+        self.deployment.leave_out(first..first + copy.observer.len());
+        self.readers.give_up(copy.datacenter, error, terminal);
     }
 
     fn warn(&mut self, terminal: &mut Terminal<'_>) {
@@ -195,116 +225,35 @@ impl Watch {
     }
 }
 
-/// The index at which a key of the folder was last written or deleted.
-async fn last_change(api: &ApiClient, folder: &str) -> Result<u64, Failure> {
-    let listing = BlockingQuery::new(api, &path(folder), &[("keys", "")]).next().await;
-    Ok(listing.map_err(|it| reading("the keys", it.into()))?.index.unwrap_or_default())
-}
-
-/// The newest of these indexes that has this age by the clock of this machine, or 0. Earlier releases do not say.
-async fn newest_older_than(api: &ApiClient, indexes: BTreeSet<u64>, age: Duration) -> u64 {
-    let age_of = async |index| {
-        let reply = BlockingQuery::new(api, &format!("/v1/history/time/{index}"), &[]).next().await;
-        let answer: Value = reply.and_then(|it| it.json()).ok()?;
-        let time = tribune_api::history::parse_time(answer["Time"].as_str()?)?;
-        // The servers note the time once a second.
-        Some(Duration::from_millis(tribune_io::clock::wall().0.saturating_sub(time.0 + 1_000)))
-    };
-    let (mut newest, mut rest) = (0, &Vec::from_iter(indexes)[..]);
-    while let (older, &[middle, ref newer @ ..]) = rest.split_at(rest.len() / 2) {
-        let is_old = Some(age) <= age_of(middle).await;
-        (newest, rest) = if is_old { (middle, newer) } else { (newest, older) };
+impl Readers {
+    async fn observe(&mut self, folder: &str, is_whole: bool) -> Result<Observation, Failure> {
+        let mut seen = self.own.observe(is_whole).await?;
+        if self.written.is_none() && !self.copies.is_empty() {
+            self.written = Some(folder_status(&self.own.api, folder).await?.unwrap_or_default());
+        }
+        for copy in &mut self.copies {
+            let written = self.written.as_ref().expect("it is read before the first copy");
+            let there = copy.observe(folder, written, is_whole).await;
+            copy.failing_since =
+                there.is_err().then(|| copy.failing_since.unwrap_or_else(Instant::now));
+            let there =
+                there.map_err(|it| Failure::Outage(format!("{}: {it}", copy.datacenter)))?;
+            seen.groups.extend(there.groups);
+            seen.leader += &there.leader;
+        }
+        Ok(seen)
     }
-    newest
+
+    fn give_up(&mut self, datacenter: String, error: &Failure, terminal: &mut Terminal<'_>) {
+        let why = tribune_client::text::one_line(&error.to_string()).to_string();
+        terminal.note(format!("Warning: the instances in {datacenter} are not verified: {why}"));
+        self.unverified.push(datacenter);
+    }
 }
 
 async fn interruption(signals: Option<&mut Signals>) {
     match signals {
         Some(signals) => _ = signals.next_of(&ENDING).await,
         None => pending().await,
-    }
-}
-
-impl Observer {
-    async fn observe(&mut self, is_whole: bool) -> Result<Observation, Failure> {
-        let mut seen =
-            Observation { groups: self.groups(is_whole).await?, ..Observation::default() };
-        if !self.applications.is_empty() {
-            let leader = report::leader(&self.api).await;
-            seen.leader = leader.map_err(|it| reading("the leader", it))?;
-        }
-        Ok(seen)
-    }
-
-    /// The applications, and then the services.
-    async fn groups(&mut self, is_whole: bool) -> Result<Vec<Vec<InstanceStatus>>, Failure> {
-        let mut groups = Vec::new();
-        for reports in &mut self.applications {
-            reports.update(is_whole).await.map_err(|it| reading("the instances", it))?;
-            groups.push(reports.statuses(&self.keys));
-        }
-        for service in &mut self.services {
-            service.update(is_whole).await.map_err(|it| reading("the instances", it))?;
-            groups.push(service.statuses.values().cloned().collect());
-        }
-        Ok(groups)
-    }
-
-    async fn keys(&self, folder: &str) -> Result<Vec<Pair>, Failure> {
-        let reply = BlockingQuery::new(&self.api, &path(folder), &[("recurse", "")]).next().await;
-        reply.and_then(|it| it.pairs()).map_err(|it| reading("the keys", it.into()))
-    }
-}
-
-impl Service {
-    async fn update(&mut self, is_whole: bool) -> Result<(), Failure> {
-        let Update::<Value> { is_whole, changes } = self.rows.next(is_whole).await?;
-        if is_whole {
-            self.statuses.retain(|_, it| it.condition == Condition::Stopped);
-        }
-        for (row, exists) in changes {
-            let id = [&row["Service"]["ID"], &row["Node"]["Node"]]
-                .map(|it| it.as_str().unwrap_or_default())
-                .join(" on ");
-            let checks = items(&row["Checks"]);
-            let failing = checks.iter().filter(|it| it["Status"] != "passing");
-            let has = |is_it: fn(&str) -> bool| {
-                failing.clone().any(|it| it["CheckID"].as_str().is_some_and(is_it))
-            };
-            let is_drained =
-                has(|it| it == NODE_MAINTENANCE || it.starts_with(SERVICE_MAINTENANCE_PREFIX));
-            // A machine that is down says nothing about the earlier keys.
-            if !is_drained && (!exists || has(|it| it == SERF_HEALTH)) {
-                self.statuses.remove(&id);
-                continue;
-            }
-            let index = |it: &Value| it["ModifyIndex"].as_u64().unwrap_or(u64::MAX);
-            let failed_at = failing.map(index).max();
-            let registered_at = row["Service"]["CreateIndex"].as_u64().unwrap_or_default();
-            let status = InstanceStatus {
-                id: id.clone(),
-                session: failed_at.is_none().then(|| id.clone()),
-                condition: match failed_at {
-                    _ if is_drained => Condition::Stopped,
-                    Some(_) => Condition::Unhealthy,
-                    None => Condition::Well,
-                },
-                since: failed_at
-                    .unwrap_or_else(|| checks.iter().map(index).fold(registered_at, u64::max)),
-                registered_at,
-                // A service does not say which keys it reads.
-                reads_keys: true,
-                ..InstanceStatus::default()
-            };
-            self.statuses.insert(id, status);
-        }
-        Ok(())
-    }
-}
-
-fn reading(what: &str, failure: Failure) -> Failure {
-    match failure {
-        Failure::Outage(why) => Failure::Outage(format!("cannot read {what}: {why}")),
-        Failure::Refusal(why) => Failure::Refusal(format!("cannot read {what}: {why}")),
     }
 }

@@ -33,6 +33,8 @@ struct Claims<'a> {
     former: BTreeSet<&'a str>,
     /// The highest one. Zero: they have no record.
     epoch: u64,
+    /// When that epoch began. It tells two epochs with the same number and the same primary apart.
+    began: u64,
 }
 
 impl Primaries {
@@ -67,6 +69,7 @@ impl Primaries {
             }
             if let Some(epoch) = epoch {
                 tags.insert(EPOCH_TAG.to_owned(), epoch.number.to_string());
+                tags.insert(BEGAN_TAG.to_owned(), epoch.began.0.to_string());
             }
         }
         membership.set_wan_state_tags(cx.now(), tags);
@@ -104,8 +107,9 @@ fn claims(membership: &Membership) -> BTreeMap<&str, Claims<'_>> {
             let claims = all.entry(datacenter).or_default();
             claims.servers.entry(primary).or_default().push(&member.name);
             claims.former.extend(tag(FORMER_TAG).into_iter().flat_map(|it| it.split(',')));
-            claims.epoch =
-                claims.epoch.max(tag(EPOCH_TAG).and_then(|it| it.parse().ok()).unwrap_or(0));
+            let number = |name| tag(name).and_then(|it| it.parse().ok()).unwrap_or(0);
+            (claims.epoch, claims.began) =
+                (claims.epoch, claims.began).max((number(EPOCH_TAG), number(BEGAN_TAG)));
         }
     }
     all
@@ -117,7 +121,11 @@ pub(super) fn finding(cx: &Cx, membership: &Membership) -> Option<Finding> {
     let own = &*cx.config().datacenter;
     let linked = linked(&all, own);
     let primaries: BTreeSet<_> = linked.values().flat_map(|it| it.servers.keys()).collect();
-    if primaries.len() < 2 {
+    // The target of a handover can be promoted by force before it has heard of the handover.
+    let epoch = linked.values().map(|it| it.epoch).max()?;
+    let newest = linked.values().filter(|it| it.epoch == epoch);
+    let has_two_epochs = 1 < newest.map(|it| it.began).collect::<BTreeSet<_>>().len();
+    if primaries.len() < 2 && !has_two_epochs {
         return None;
     }
     let mut stances = Vec::new();
@@ -132,6 +140,9 @@ pub(super) fn finding(cx: &Cx, membership: &Membership) -> Option<Finding> {
             }
             stances.push(stance);
         }
+    }
+    if has_two_epochs {
+        stances.push(format!("two different epochs have the number {epoch}"));
     }
     let problem = format!(
         "The servers disagree about the primary datacenter, so changes of tokens do not reach all of them: {}.",
@@ -170,6 +181,7 @@ fn linked<'a>(
 
 const PRIMARY_TAG: &str = "primary_dc";
 const EPOCH_TAG: &str = "epoch";
+const BEGAN_TAG: &str = "epoch_began";
 const FORMER_TAG: &str = "former_primaries";
 
 /// The tags of a member must fit into a packet.

@@ -452,6 +452,15 @@ catalogue! {
     F04 "a datacenter drops its changes beyond a fork without listing them" Planted;
     F05 "a copy keeps the tokens that the primary has deleted" Planted;
     F06 "a datacenter trusts each other one that names a primary" Planted;
+    F10 "a planned promotion takes the next epoch without a handover" Planted;
+    F11 "a datacenter lists the rows that it shares with the new primary as lost" Planted;
+    F12 "a new primary forgets that it has copied the tokens, and allows a bootstrap" Planted;
+    F13 "the repetition of a lost deletion is a write" Planted;
+    F14 "a global write is acknowledged before the copy in its datacenter has it" Planted;
+    F15 "the primary checks the `cas` of another datacenter against its newest version" Planted;
+    F16 "a global write counts as refused if its response comes before its copy" Planted;
+    F17 "a global write fails if the primary has just handed over" Planted;
+    F18 "a datacenter forgets a deletion beyond a fork if the next primary lacks the row too" Planted;
 
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::{Access, Needs, Resource, Sealed};
-use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::WallTime;
+use tribune_base::{bug, cbor};
 
 use self::index::Rows;
 pub use self::row::{
@@ -249,7 +249,8 @@ impl Snapshot {
         let status = self.acl_status();
         let has_tokens = self.all().acl_rows_of(Kind::Token).any(|it| it.id != ANONYMOUS);
         let restored = if has_tokens { self.restored_at() } else { Index(0) };
-        let indexes = [status.bootstrapped, status.copied.0, restored];
+        let copied = if bug!(F12) { Index(0) } else { status.copied.0 };
+        let indexes = [status.bootstrapped, copied, restored];
         indexes.into_iter().find(|it| *it != Index(0)).unwrap_or_default()
     }
 

@@ -153,6 +153,16 @@ pub(crate) struct Doubt {
     is_certain: bool,
 }
 
+/// A deletion beyond a fork that is not lost so far, because the primary of this epoch lacks the row too. Another datacenter
+/// may have copied the row before its deletion, and may win a later epoch.
+#[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
+pub(crate) struct MatchedDeletion {
+    #[n(0)]
+    doubt: Doubt,
+    #[n(1)]
+    epoch: u64,
+}
+
 /// Identifies a [`Lost`] change.
 #[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
 pub struct LostId {
@@ -202,6 +212,8 @@ pub(crate) enum Record {
     Unconfirmed(#[n(0)] Name, #[n(1)] Option<Doubt>),
     #[n(6)]
     Lost(#[n(0)] Box<LostId>, #[n(1)] Box<Lost>),
+    #[n(7)]
+    Matched(#[n(0)] Name, #[n(1)] MatchedDeletion),
 }
 
 /// `None`: there is no record.
@@ -221,6 +233,8 @@ pub struct Federation {
     /// Invariant: none has a version.
     unconfirmed: Tree<Name, Option<Doubt>>,
     lost: size::Rows<LostId, Lost>,
+    /// Each stays until its row is created again, or this datacenter follows a lineage without its epoch.
+    matched: Tree<Name, MatchedDeletion>,
 }
 
 impl Federation {
@@ -232,6 +246,7 @@ impl Federation {
             versions: Versions::default(),
             unconfirmed: Tree::default(),
             lost: size::Rows::default(),
+            matched: Tree::default(),
         }
     }
 
@@ -403,6 +418,9 @@ impl table::Table for Table {
         for (id, lost) in federation.lost() {
             out(Record::Lost(id.clone().into(), lost.clone().into()));
         }
+        for (name, deletion) in federation.matched.iter() {
+            out(Record::Matched(name.clone(), *deletion));
+        }
     }
 
     fn restore(&mut self, record: Record) -> Result<(), &'static str> {
@@ -423,6 +441,7 @@ impl table::Table for Table {
             }
             Record::Unconfirmed(name, it) => federation.unconfirmed.insert(name, it).is_none(),
             Record::Lost(id, lost) => federation.lost.insert(*id, Arc::new(*lost)).is_none(),
+            Record::Matched(name, it) => federation.matched.insert(name, it).is_none(),
         };
         if is_new { Ok(()) } else { Err("a row of the federation has two records") }
     }

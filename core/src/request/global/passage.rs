@@ -5,6 +5,7 @@ use tribune_api::error::Error;
 use tribune_api::federation::{Execution, PassedWrite, PrimaryAnswer, Progress};
 use tribune_api::http::{Request, Response};
 use tribune_api::plan::WriteAnswer;
+use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::federation::{EpochId, Version};
 use tribune_state::{Outcome, Reason, Snapshot};
@@ -167,6 +168,9 @@ impl Passage<'_> {
             return Next::Reply(Ok(reply));
         };
         let Some(execution) = execution else {
+            if bug!(F17) {
+                return Next::Reply(Err(self.unsettled()));
+            }
             return self.go_on_pausing(Wait { goal, until: self.now + PAUSE_MAX }, true);
         };
         self.await_copy(Wait { goal, until: self.now + COPY_MAX }, execution, answer, pretty)
@@ -181,8 +185,11 @@ impl Passage<'_> {
         pretty: bool,
     ) -> Next {
         let state = &self.view.snapshot;
-        if wait.goal.is_reached(state) || wait.until <= self.now {
+        if wait.goal.is_reached(state) || wait.until <= self.now || bug!(F14) {
             return Next::Reply(Ok(execution.response(state, answer, pretty).into()));
+        }
+        if bug!(F16) {
+            return Next::Reply(Err(self.unsettled()));
         }
         self.attempt.phase = Some(Phase::Copying { wait, execution, answer, pretty }.into());
         Next::Execute(wait.call(state, self.now))

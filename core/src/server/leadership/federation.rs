@@ -9,9 +9,9 @@
 use tribune_api::diagnosis::{Finding, Severity};
 use tribune_api::federation::{self, ANY_OPEN, PageAnswer, PageRequest};
 use tribune_api::http::Response;
-use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
+use tribune_base::{bug, cbor};
 use tribune_state::federation::{Command, Epoch, Federation, Lineage};
 use tribune_state::{Entry, Format, Snapshot, acl};
 
@@ -240,6 +240,7 @@ fn check(
     if let Some(own) = state.federation().map(Federation::epoch)
         && own != lineage.current()
         && *number <= own.number
+        && !bug!(F03)
     {
         return Err(format!(
             "{source} has the epoch {number} with the primary {}, and this datacenter the epoch {} with {}",

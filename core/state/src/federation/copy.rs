@@ -10,8 +10,8 @@ use minicbor::{Decode, Encode};
 use tribune_base::{bug, cbor};
 
 use super::{
-    Checkpoint, Content, Doubt, Epoch, Federation, Lost, LostId, Name, Position, Standing, Version,
-    touch,
+    Checkpoint, Content, Doubt, Epoch, Federation, Lost, LostId, MatchedDeletion, Name, Position,
+    Standing, Version, touch,
 };
 use crate::acl::{self, Body, RowKey};
 use crate::kv;
@@ -192,8 +192,15 @@ impl Writer {
         }
         let federation = tx.state.federation.get_mut();
         federation.forget_lost(name, content);
-        if let Some(Doubt { fork, at, .. }) = doubt.filter(|it| !is_superseded(it))
-            && !Content::is_equivalent(own.as_ref(), content)
+        let doubt = doubt.filter(|it| !is_superseded(it));
+        if content.is_some() {
+            federation.matched.remove(name);
+        } else if let Some(doubt) = doubt.filter(|_| own.is_none()) {
+            let epoch = federation.epoch().number;
+            federation.matched.insert(name.clone(), MatchedDeletion { doubt, epoch });
+        }
+        if let Some(Doubt { fork, at, .. }) = doubt
+            && (!Content::is_equivalent(own.as_ref(), content) || bug!(F11))
             && ![own.as_ref(), content].into_iter().flatten().any(|it| has_expired(it, tx))
         {
             let id = LostId { name: name.clone(), index: tx.effects.at };
@@ -257,7 +264,8 @@ fn take_doubt(tx: &mut Tx<'_>, name: &Name, missing: Option<&Update>) -> Option<
     // Before its first copy by the record, a datacenter has had only the rows of access control.
     let has_had_kind = matches!(name, Name::Acl(_)) || federation.position.confirmed.is_some();
     let has_had = has_had_kind && missing.is_some_and(|it| it.version.created <= known);
-    let is_deleted = has_had && federation.version(name).is_none();
+    // A row that is listed was removed by the comparison with an earlier primary.
+    let is_deleted = has_had && federation.version(name).is_none() && !federation.has_lost(name);
     is_deleted.then_some(Doubt { fork: known, at: None, is_certain: true })
 }
 
@@ -293,7 +301,7 @@ impl Federation {
     }
 
     /// Forgets the lost changes of a row that the primary now has.
-    fn forget_lost(&mut self, name: &Name, content: Option<&Content>) {
+    pub(super) fn forget_lost(&mut self, name: &Name, content: Option<&Content>) {
         if self.lost.is_empty() {
             return;
         }

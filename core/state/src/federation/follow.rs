@@ -6,6 +6,8 @@
 //! | none, and was the primary before a forced epoch | if it has changed after the index that the new primary had copied |
 //! | none, and has copied at least as far as that primary | if that primary has not changed it since |
 //! | none, and its rows come from a cluster that the lineage does not name | always |
+//!
+//! So is each `MatchedDeletion` whose epoch the lineage lacks.
 
 use std::mem;
 
@@ -31,7 +33,9 @@ pub(super) fn follow(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage
         Some(fork) => tx.state.federation.get_mut().go_back_to(fork),
         None => join(tx, configured, lineage),
     }
-    tx.state.federation.get_mut().position.lineage = lineage.clone();
+    let federation = tx.state.federation.get_mut();
+    federation.doubt_matched_deletions(lineage);
+    federation.position.lineage = lineage.clone();
     touch(tx);
     Reply::Done
 }
@@ -47,6 +51,25 @@ impl Federation {
         let known = position.complete.max(position.known).min(fork);
         self.compare_all(|number| (fork < number && !bug!(F04)).then_some(fork));
         self.position.known = if bug!(F04) { 0 } else { known };
+    }
+
+    /// Compares the deletions again that have matched a primary whose epoch the next lineage lacks.
+    fn doubt_matched_deletions(&mut self, next: &Lineage) {
+        let common = self.position.lineage.epochs().iter().zip(next.epochs());
+        let common = common.take_while(|(a, b)| a == b).last().map_or(0, |it| it.0.number);
+        let due = self.matched.iter().filter(|it| common < it.1.epoch);
+        let due: Vec<_> = due.map(|(name, it)| (name.clone(), it.doubt)).collect();
+        if due.is_empty() || bug!(F18) {
+            return;
+        }
+        // No version that is left is beyond the fork.
+        let known = self.position.known;
+        self.compare_all(|_| None);
+        self.position.known = known;
+        for (name, doubt) in due {
+            self.matched.remove(&name);
+            self.unconfirmed.insert(name, Some(doubt));
+        }
     }
 
     /// Begins to copy all rows again. `fork_of` says for the number of a row whether it is in doubt, and with which fork.

@@ -4,6 +4,7 @@
 //! Each datacenter has its own indexes, but a row has the same [`Version`] in all of them.
 
 use bytes::Bytes;
+use tribune_base::bug;
 use tribune_base::id::Index;
 
 use super::{Command as OfRecord, Name, Scope, Version};
@@ -81,7 +82,7 @@ impl Snapshot {
     /// The row of a shared key, if it has this version.
     pub fn key_in(&self, key: &[u8], version: Version) -> Option<&kv::Entry> {
         let row = self.all().kv_get(key).1?;
-        (self.version_at(key, row.modify()) == Some(version)).then_some(row)
+        (self.version_at(key, row.modify()) == Some(version) || bug!(F15)).then_some(row)
     }
 }
 

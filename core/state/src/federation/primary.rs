@@ -55,8 +55,15 @@ fn number(tx: &mut Tx<'_>, names: Vec<Name>) {
         return;
     }
     for name in names {
+        // This datacenter may have lost the same change before it became the primary.
+        if tx.state.federation.get_mut().has_lost(&name) {
+            let content = tx.state.global_row(&name);
+            tx.state.federation.get_mut().forget_lost(&name, content.as_ref());
+        }
         let is_deletion = !exists(tx.state, &name);
-        let Federation { position, versions, .. } = tx.state.federation.get_mut();
+        let Federation { position, versions, matched, .. } = tx.state.federation.get_mut();
+        // From now on, the version stands for the row.
+        matched.remove(&name);
         let number = position.cursor + 1;
         let created =
             versions.get(&name).filter(|it| !it.is_deletion).map_or(number, |it| it.created);

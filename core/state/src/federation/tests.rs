@@ -370,3 +370,40 @@ proptest! {
         }
     }
 }
+
+/// The first datacenter has created and revoked a token alone, and follows the second. The third has copied the token.
+fn after_a_matched_revocation() -> [Datacenter; 3] {
+    let [mut one, mut two, mut three] = [1, 2, 3].map(Datacenter::new);
+    one.begin();
+    two.copy(&one);
+    one.create_token(7).unwrap();
+    three.copy(&one);
+    one.revoke(7).unwrap();
+    two.take_over(2).unwrap();
+    one.copy(&two);
+    assert!(one.lost().is_empty());
+    assert_eq!(Store::restore(one.state().to_chunks()).unwrap(), one.store);
+    [one, two, three]
+}
+
+#[test]
+fn a_matched_revocation_is_listed_if_another_primary_wins_unless_the_bug_is_planted() {
+    let lost = || {
+        let [mut one, _, mut three] = after_a_matched_revocation();
+        three.take_over(3).unwrap();
+        one.copy(&three);
+        one.lost()
+    };
+    assert_eq!(lost(), ["-7"]);
+    #[cfg(feature = "planted-bugs")]
+    assert!(tribune_base::bug::with(tribune_base::bug::Bug::F18, lost).is_empty());
+}
+
+#[test]
+fn the_primary_that_has_matched_a_revocation_supersedes_it() {
+    let [mut one, mut two, _] = after_a_matched_revocation();
+    two.take_over(3).unwrap();
+    two.create_token(7).unwrap();
+    one.copy(&two);
+    assert!(one.lost().is_empty());
+}

@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
-use tribune_base::{cbor, json};
+use tribune_base::{bug, cbor, json};
 use tribune_state::Snapshot;
 use tribune_state::acl::{self, Body, Kind, Row};
 use tribune_state::federation::{Command, Content, Federation, Lost, LostId, Name};
@@ -171,7 +171,7 @@ impl Repetition {
             }
             Some(Content::Datacenter(_) | Content::Folder) | None => {}
         }
-        let method = if content.is_some() { "PUT" } else { "DELETE" }.to_owned();
+        let method = if content.is_some() || bug!(F13) { "PUT" } else { "DELETE" }.to_owned();
         Self { method, path, query, body }
     }
 

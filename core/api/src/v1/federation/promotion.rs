@@ -3,6 +3,8 @@
 //! Each step follows from what the datacenters report, and is one entry in one log. So a promotion can be interrupted and
 //! repeated. A forced one promotes the datacenter with the newest copy, which then hands over like any primary.
 
+use tribune_base::bug;
+
 use super::Status;
 
 /// A promotion in progress.
@@ -151,6 +153,9 @@ fn plan(primary: &Status, target: &Status) -> Step {
     let is_close = target.has_epoch_of(primary) && primary.fork <= target.copied;
     if is_close && target.is_complete && is_recent && target.error.is_none() {
         let (from, epoch) = (primary.datacenter.clone(), primary.epoch + 1);
+        if bug!(F10) {
+            return Step::TakeOver { at: target.clone().into(), epoch };
+        }
         return Step::HandOver { from, to: target.clone().into(), epoch };
     }
     let error = target.error.as_ref().map(|it| format!(": {it}")).unwrap_or_default();

@@ -9,8 +9,8 @@
 //!
 //! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
 //! searches for it, and fails unless a seed breaks an invariant. It searches in level A, in the first mode that
-//! can show the bug. With `E`, it searches in the runs of containers, and a bug between datacenters in
-//! the `scenarios` that this file lists for it. `UPDATE_GOLDEN=1 .ci/run seeds planted` records the seed.
+//! can show the bug. With `E`, it searches in the runs of containers, with `F` in those of a federation, and a bug
+//! between datacenters in the `scenarios` that this file lists for it. `UPDATE_GOLDEN=1 .ci/run seeds planted` records the seed.
 //!
 //! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
 //! its body. [`own_tests()`] finds that test, and the search leaves the bug to it.
@@ -72,8 +72,8 @@ pub fn select(only: Option<&str>) -> Vec<Bug> {
     let is_visible = |bug: &Bug| match bug.id().as_bytes()[0] {
         b'W' | b'G' | b'O' => false,
         b'D' => !scenarios(*bug).is_empty(),
-        // Simulated connections have no TLS sessions.
-        _ => *bug != Bug::A15,
+        // Simulated connections have no TLS sessions, and all simulated datacenters trust each other.
+        _ => ![Bug::A15, Bug::F06].contains(bug),
     };
     Bug::ALL
         .iter()
@@ -119,6 +119,14 @@ pub fn search(bug: Bug, budget: Duration) -> Score {
 pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
+    }
+    if bug.id().starts_with('F') {
+        if !crate::federation::may_show(bug, seed) {
+            return None;
+        }
+        let violation =
+            violation_with(bug, seed, |it| crate::federation::run(it, false).violation)?;
+        return Some(Found { place: "sim federation", by: violation.id, seed: Some(seed) });
     }
     if bug.id().starts_with('E') {
         let (id, _) = violation_with(bug, seed, |it| crate::containers::run(it).violation)?;

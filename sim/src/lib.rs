@@ -11,6 +11,7 @@
 //!
 //! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members, [`containers`]
 //! the registration of containers, and [`accidents`] sequences of operators' accidents, in which data is lost.
+//! [`federation`] moves the primary among three datacenters, with and without the shells of their agents.
 //!
 //! # Where to start reading
 //!
@@ -31,6 +32,7 @@ pub mod chart;
 pub mod choice;
 mod client;
 pub mod containers;
+pub mod federation;
 pub mod fuzz;
 pub mod linearize;
 pub mod oracle;

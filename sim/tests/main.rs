@@ -3,6 +3,7 @@
 mod accidents;
 mod containers;
 mod features;
+mod federation;
 mod fuzz;
 mod meta;
 mod plans;

@@ -1,6 +1,6 @@
 //! A machine, its configuration and its disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use tribune_acl::{ClusterKey, ClusterKeys};
 use tribune_api::acl;
 use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
-use tribune_base::time::{Duration, WallTime};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::background::join::{Action, Joiner};
-use tribune_core::config::SEGMENT_META;
-use tribune_core::{Agent, Config, Encryption};
+use tribune_core::config::{SEGMENT_META, Wan};
+use tribune_core::{Agent, Config, Encryption, PoolKind};
 use tribune_raft::{self as raft, Payload};
 use tribune_shell::{Disk, Shell};
 use tribune_state::entry::Envelope;
@@ -33,6 +33,8 @@ pub(super) struct Machine {
     pub(super) context: Context,
     /// The machines in its `retry_join`. `None`: it looks up the name that all agents share.
     pub(super) told: Option<Vec<usize>>,
+    /// The machines in its `retry_join_wan`. Without any, it has no WAN pool.
+    pub(super) told_wan: Vec<usize>,
     /// Whether all traffic from and to it is lost.
     pub(super) is_cut_off: bool,
     /// Until then, the packets and exchanges of gossip from and to it are lost.
@@ -50,7 +52,7 @@ pub(super) struct Process {
     pub(super) shell: Shell<Requester>,
     /// Unique in the network. It also names the connections that this process opens.
     pub(super) number: u64,
-    pub(super) joiner: Joiner,
+    pub(super) joiners: BTreeMap<PoolKind, Joiner>,
     /// When the timer fires. Timer events for other times are obsolete.
     pub(super) timer: SimTime,
     /// While it is frozen: what has arrived.
@@ -60,7 +62,7 @@ pub(super) struct Process {
 /// Who waits for the reply to a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Requester {
-    Joiner(Action),
+    Joiner(PoolKind, Action),
     /// A client that writes the key with this number.
     Writer(u64),
     Operator,
@@ -68,6 +70,19 @@ pub(super) enum Requester {
     Diagnosis,
     /// A user who waits for the response.
     User,
+    /// One of many clients that wait at the same time.
+    Numbered(u64),
+}
+
+impl Process {
+    pub(super) fn joiner(&mut self, pool: PoolKind) -> &mut Joiner {
+        self.joiners.get_mut(&pool).expect("the process joins this pool")
+    }
+
+    /// The next action of a joiner.
+    pub(super) fn poll_joiners(&mut self, now: Instant) -> Option<(PoolKind, Action)> {
+        self.joiners.iter_mut().find_map(|(pool, joiner)| Some((*pool, joiner.poll(now)?)))
+    }
 }
 
 impl Machine {
@@ -80,6 +95,7 @@ impl Machine {
             max_format: Format::NEWEST,
             context: Context::new(DATACENTER, ""),
             told: None,
+            told_wan: Vec::new(),
             is_cut_off: false,
             gossip_lost_until: SimTime(0),
             process: None,
@@ -96,6 +112,10 @@ impl Machine {
 
     pub(super) const fn is_server(&self) -> bool {
         self.expect.is_some()
+    }
+
+    pub(super) fn datacenter(&self) -> &str {
+        &self.context.datacenter
     }
 
     pub(super) fn agent(&self) -> Option<&Agent> {
@@ -149,6 +169,12 @@ impl Machine {
             check_update_interval: Duration::from_secs(10),
             ..tribune_local::Config::new(&self.name, self.id, &address)
         };
+        let wan = (!self.told_wan.is_empty()).then(|| Wan {
+            address: ip(n),
+            port: WAN_PORT,
+            gossip: tribune_gossip::Config::wan(),
+            encryption: Encryption::Off,
+        });
         Config {
             id: self.id,
             server: self.is_server(),
@@ -158,11 +184,11 @@ impl Machine {
             encryption: Encryption::Off,
             server_port: SERVER_PORT,
             serf_lan_port: GOSSIP_PORT,
-            wan: None,
-            datacenter: DATACENTER.into(),
+            wan,
+            datacenter: self.datacenter().into(),
             context: Arc::new(context),
             autopilot,
-            gossip: tribune_gossip::Config::lan(DATACENTER),
+            gossip: tribune_gossip::Config::lan(self.datacenter()),
             version: "0.0.0".into(),
             revision: String::new(),
             build_date: String::new(),
@@ -192,6 +218,10 @@ pub(super) fn gossip_address(n: usize) -> SocketAddr {
     (ip(n), GOSSIP_PORT).into()
 }
 
+pub(super) fn pool_address(pool: PoolKind, n: usize) -> SocketAddr {
+    if pool == PoolKind::Lan { gossip_address(n) } else { (ip(n), WAN_PORT).into() }
+}
+
 pub(super) fn server_address(n: usize) -> String {
     SocketAddr::from((ip(n), SERVER_PORT)).to_string()
 }
@@ -202,6 +232,7 @@ pub(super) fn number_of(address: SocketAddr) -> Option<usize> {
     usize::from(ip.octets()[3]).checked_sub(1)
 }
 
-pub(super) const DATACENTER: &str = "dc1";
+const DATACENTER: &str = "dc1";
 const SERVER_PORT: u16 = 8_300;
 const GOSSIP_PORT: u16 = 8_301;
+const WAN_PORT: u16 = 8_302;

@@ -17,9 +17,11 @@
 //! | `forgery` | forged messages on the same network, for a fuzzer |
 //! | `features` | the data of all features on that network, through procedures that must lose nothing |
 //! | `transcript` | the requests for that |
+//! | `federation` | three datacenters on that network |
 
 mod damage;
 pub mod features;
+pub(crate) mod federation;
 pub(crate) mod forgery;
 mod machine;
 mod network;
@@ -37,6 +39,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use self::operator::{Checked, Datacenter};
+pub(crate) use self::requests::request as request_to;
 use crate::oracle::Violation;
 use crate::swarm::processors;
 use crate::world::catch_panic;

@@ -1,6 +1,6 @@
 //! The machines of all agents, and the traffic between them. A connection loses nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -22,9 +22,7 @@ use tribune_shell::{Effect, Shell};
 use tribune_state::Status;
 
 use super::forgery::{Forgery, is_raft};
-use super::machine::{
-    DATACENTER, Machine, Process, Requester, gossip_address, ip, number_of, wall,
-};
+use super::machine::{Machine, Process, Requester, ip, number_of, pool_address, wall};
 use crate::time::SimTime;
 use crate::world::heap::Heap;
 
@@ -44,6 +42,12 @@ pub(super) struct Network {
     pub(super) diagnosis: Vec<Finding>,
     /// The response to the last request of the user.
     pub(super) response: Option<Response>,
+    /// The responses to numbered requests that have not been taken yet.
+    pub(super) responses: Vec<(u64, Response)>,
+    /// The links that lose all traffic from the first machine to the second.
+    pub(super) cut: BTreeSet<(usize, usize)>,
+    /// How long traffic between datacenters takes.
+    pub(super) wan_latency: Duration,
     pub(super) lines: Option<Vec<String>>,
     /// Those that wait for a real message.
     pub(super) forgeries: Vec<Forgery>,
@@ -88,6 +92,9 @@ impl Network {
             operator_result: None,
             diagnosis: Vec::new(),
             response: None,
+            responses: Vec::new(),
+            cut: BTreeSet::new(),
+            wan_latency: LATENCY,
             lines: keep.then(Vec::new),
             forgeries: Vec::new(),
             heap: Heap::new(),
@@ -134,13 +141,17 @@ impl Network {
             has_commands: false,
             retry,
         };
+        let mut joiners = BTreeMap::from([(PoolKind::Lan, Joiner::new(settings, Instant::START))]);
+        if !machine.told_wan.is_empty() {
+            joiners.insert(PoolKind::Wan, Joiner::new(settings, Instant::START));
+        }
         self.serial += 1;
         machine.refusal = None;
         machine.findings.clear();
         machine.process = Some(Process {
             shell,
             number: self.serial,
-            joiner: Joiner::new(settings, Instant::START),
+            joiners,
             timer: SimTime::NEVER,
             backlog: None,
         });
@@ -280,10 +291,11 @@ impl Network {
         while let Machine { disk, process: Some(process), .. } = &mut self.machines[n] {
             if let Some(effect) = process.shell.poll(disk) {
                 self.execute(n, effect);
-            } else if let Some(action) = process.joiner.poll(now) {
-                self.join(n, action);
+            } else if let Some((pool, action)) = process.poll_joiners(now) {
+                self.join(n, pool, action);
             } else {
-                let next = process.shell.agent.poll_timeout().min(process.joiner.poll_timeout());
+                let joiners = process.joiners.values().map(Joiner::poll_timeout);
+                let next = joiners.fold(process.shell.agent.poll_timeout(), Instant::min);
                 let at = self.now
                     + next.since(now).clamp(Duration::from_micros(1), Duration::from_secs(60));
                 if at < process.timer {
@@ -295,26 +307,28 @@ impl Network {
         }
     }
 
-    fn join(&mut self, n: usize, action: Action) {
+    fn join(&mut self, n: usize, pool: PoolKind, action: Action) {
         let call = match action {
-            Action::Check => Call::NeedsRejoin { pool: PoolKind::Lan },
-            Action::Join(Source::Stored) => Source::Stored.call(PoolKind::Lan, Vec::new()),
+            Action::Check => Call::NeedsRejoin { pool },
+            Action::Join(Source::Stored) => Source::Stored.call(pool, Vec::new()),
             Action::Join(source) => {
-                let told = self.machines[n].told.as_ref().unwrap_or(&self.lookup);
-                source.call(PoolKind::Lan, told.iter().map(|it| gossip_address(*it)).collect())
+                let Machine { told, told_wan, .. } = &self.machines[n];
+                let told_lan = told.as_ref().unwrap_or(&self.lookup);
+                let told = if pool == PoolKind::Lan { told_lan } else { told_wan };
+                source.call(pool, told.iter().map(|it| pool_address(pool, *it)).collect())
             }
         };
         if let Some(process) = &mut self.machines[n].process {
-            process.shell.submit(Requester::Joiner(action), call);
+            process.shell.submit(Requester::Joiner(pool, action), call);
         }
     }
 
     fn execute(&mut self, n: usize, effect: Effect<Requester>) {
         let connection = self.machines[n].process.as_ref().map_or(0, |it| it.number);
-        let (id, peer) = (ServerId::from(self.machines[n].id), self.peer(n));
+        let (id, peer) = (ServerId::from(self.machines[n].id), self.peer(n, n));
         match effect {
             Effect::Packet { pool, to, bytes: packet } => {
-                self.send(n, to, Input::Packet { pool, from: gossip_address(n), packet });
+                self.send(n, to, Input::Packet { pool, from: pool_address(pool, n), packet });
             }
             Effect::Send { to, message } => {
                 let to = to.parse().expect("an address");
@@ -375,9 +389,16 @@ impl Network {
         }
     }
 
-    fn peer(&self, n: usize) -> Peer {
+    /// What the certificate of the machine `n` proves to the machine `to`.
+    fn peer(&self, n: usize, to: usize) -> Peer {
         let machine = &self.machines[n];
-        let role = if machine.is_server() { Role::Server } else { Role::Agent };
+        let role = if self.is_remote(n, to) {
+            Role::OtherDatacenter(machine.datacenter().into())
+        } else if machine.is_server() {
+            Role::Server
+        } else {
+            Role::Agent
+        };
         if self.is_secure {
             Peer { role, node: Some(machine.name.as_str().into()) }
         } else {
@@ -392,18 +413,32 @@ impl Network {
             return Some(Kinship::Twin);
         }
         let (ours, theirs) = (caller.clusters(), callee.clusters());
+        let datacenter = self.machines[to].datacenter();
+        if self.is_remote(from, to) {
+            return Some(Kinship::of(caller.origins(), datacenter, theirs));
+        }
         if let (Some(own), Some(other)) = (ours.last(), theirs.last())
             && !ours.contains(other)
             && !theirs.contains(own)
         {
             return Some(Kinship::Stranger);
         }
-        Some(Kinship::in_own_datacenter(caller.origins(), DATACENTER, theirs))
+        Some(Kinship::in_own_datacenter(caller.origins(), datacenter, theirs))
+    }
+
+    fn is_remote(&self, from: usize, to: usize) -> bool {
+        self.machines[from].datacenter() != self.machines[to].datacenter()
+    }
+
+    /// How long traffic takes that needs the time `local` within a datacenter.
+    fn latency(&self, from: usize, to: usize, local: Duration) -> Duration {
+        if self.is_remote(from, to) { self.wan_latency } else { local }
     }
 
     fn is_linked(&self, from: usize, to: usize) -> bool {
         from == to
             || !self.machines[from].is_cut_off
+                && !self.cut.contains(&(from, to))
                 && self.machines.get(to).is_some_and(|it| !it.is_cut_off)
     }
 
@@ -421,7 +456,8 @@ impl Network {
         if let Some(to) = number_of(to).filter(|it| self.is_linked(from, *it))
             && !(loses(from) || loses(to))
         {
-            self.heap.push(self.now + latency, (to, Delivery::Input(Box::new(input))));
+            let at = self.now + self.latency(from, to, latency);
+            self.heap.push(at, (to, Delivery::Input(Box::new(input))));
         }
     }
 
@@ -444,20 +480,22 @@ impl Network {
             caller.shell.agent.handle(now, handshake);
         }
         let is_related = self.kinship(from, to).is_some_and(|it| call.kinship() <= it);
-        if !is_related || socket.port() == 0 || !self.peer(to).is_in(&call.route().recipients) {
+        if !is_related || socket.port() == 0 || !self.peer(to, from).is_in(&call.route().recipients)
+        {
             self.respond(id, Err(RpcError::Unsent));
         } else if let rpc::Call::Forward(forward) = call {
-            self.heap
-                .push(self.now + LATENCY, (to, Delivery::Forward(id, wait, Box::new(forward))));
+            let at = self.now + self.latency(from, to, LATENCY);
+            self.heap.push(at, (to, Delivery::Forward(id, wait, Box::new(forward))));
         } else {
-            self.send(from, socket, Input::Call { id, peer: self.peer(from), call });
+            self.send(from, socket, Input::Call { id, peer: self.peer(from, to), call });
         }
     }
 
     fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
-        if let Some((caller, _)) = self.calls.remove(&id).filter(|it| self.is_linked(it.0, it.1)) {
+        if let Some((caller, to)) = self.calls.remove(&id).filter(|it| self.is_linked(it.0, it.1)) {
             let input = Box::new(Input::Response { id: id.call, result });
-            self.heap.push(self.now + LATENCY, (caller, Delivery::For(id.connection, input)));
+            let at = self.now + self.latency(to, caller, LATENCY);
+            self.heap.push(at, (caller, Delivery::For(id.connection, input)));
         }
     }
 }

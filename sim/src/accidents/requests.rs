@@ -72,11 +72,15 @@ impl Network {
         let now = process.shell.clock(self.now);
         let response = |reply| Response::from(Answer::from(reply));
         match requester {
-            Requester::Joiner(join::Action::Check) => {
-                process.joiner.on_checked(now, matches!(result, Ok(Reply::NeedsRejoin(true))));
+            Requester::Joiner(pool, join::Action::Check) => {
+                let needs_rejoin = matches!(result, Ok(Reply::NeedsRejoin(true)));
+                process.joiner(pool).on_checked(now, needs_rejoin);
             }
-            Requester::Joiner(join::Action::Join(source)) => {
-                _ = process.joiner.on_joined(now, source, result.is_ok());
+            Requester::Joiner(pool, join::Action::Join(source)) => {
+                _ = process.joiner(pool).on_joined(now, source, result.is_ok());
+            }
+            Requester::Numbered(number) => {
+                self.responses.push((number, result.map_or_else(Response::from, response)));
             }
             Requester::Operator => {
                 self.operator_result = Some(result.map_or_else(Response::from, response));
@@ -98,7 +102,7 @@ impl Network {
 }
 
 /// A request without a token. `target` is its path and its query.
-pub(super) fn request(method: Method, target: &str, body: Bytes) -> OwnedRequest {
+pub(crate) fn request(method: Method, target: &str, body: Bytes) -> OwnedRequest {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     OwnedRequest {
         method,

@@ -129,6 +129,11 @@ impl AgentAccess {
         self.lock().as_ref().map(|it| Arc::clone(&it.view()))
     }
 
+    /// The agent, while it runs.
+    pub(crate) fn handle(&self) -> Option<AgentHandle> {
+        self.lock().clone()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<AgentHandle>> {
         self.0.lock().expect("a simulation has one thread")
     }

@@ -4,7 +4,8 @@
 //!
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
 //! servers with client agents, [`outage`] a client agent without them, [`xds`] a gRPC program at a client agent,
-//! [`overload`] small memory budgets, and [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
+//! [`overload`] small memory budgets, [`wan`] several datacenters, and [`federation`] a primary that moves.
+//! [`host`] runs an agent, [`disk`]
 //! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
 //! [`scenarios`] lists all scenarios by name.
 
@@ -15,6 +16,7 @@ pub mod datacenter;
 pub mod disk;
 pub mod dns_client;
 pub mod fault;
+pub mod federation;
 pub mod host;
 pub mod impatient;
 pub(crate) mod links;

@@ -3,12 +3,13 @@
 use std::panic;
 use std::time::Instant;
 
+use tribune_base::hash::fnv1a;
 use tribune_base::time::Duration;
 
 use super::cluster::{SCENARIOS, Scenario};
 use super::tap::Tap;
 use super::wan::{Progress, Run, Size, WAN_SCENARIOS, WanScenario};
-use super::{datacenter, impatient, outage, overload, scenario, xds};
+use super::{datacenter, federation, impatient, outage, overload, scenario, xds};
 use crate::swarm::each_seed;
 
 /// The result of a run of any scenario.
@@ -31,6 +32,7 @@ pub fn all() -> Vec<(&'static str, String)> {
     let single = [
         ("crash", "a server loses power repeatedly".to_owned()),
         (DATACENTER, "three servers and five client agents: crashes, failed checks".to_owned()),
+        (FEDERATION, "three datacenters: the primary moves, also by force".to_owned()),
         (IMPATIENT, "clients give up their writes during faults, and write again".to_owned()),
         (OUTAGE, "a client agent loses its servers, and answers what it knew".to_owned()),
         (OUTAGE_TLS, "the same with access control, and TLS between all agents".to_owned()),
@@ -68,6 +70,12 @@ pub fn run(
             elapsed: run.elapsed,
             run: Some(run),
         };
+    }
+    if name == FEDERATION {
+        let crate::federation::Outcome { violation, lines, elapsed, .. } = federation::run(seed);
+        let violations = violation.map(|it| (it.id, format!("at {}: {}", it.at, it.text)));
+        let (hash, violations) = (fnv1a(lines.join("\n").as_bytes()), Vec::from_iter(violations));
+        return RunResult { hash, lines, violations, elapsed, run: None };
     }
     let outcome = panic::catch_unwind(|| match Scenario::find(name) {
         Some(scenario) => scenario.run(seed),
@@ -155,6 +163,9 @@ impl Swarm<'_> {
 
 /// The name of the scenario with servers and client agents.
 const DATACENTER: &str = "datacenter";
+
+/// The name of the scenario with promotions.
+const FEDERATION: &str = "federation";
 
 /// The name of the scenario with clients that give up.
 const IMPATIENT: &str = "impatient";

@@ -7,10 +7,12 @@
 //! * `sim shrink --seed 17` reduces a failing plan, and `sim replay FILE` runs the result.
 //! * `sim access --seeds 1000` is `sim swarm --mode tokens`.
 //! * `sim accidents --seeds 1000` runs pairs of operators' accidents.
+//! * `sim federation --seeds 1000` moves the primary among three datacenters.
 //! * `sim meta` runs seeds in two processes each and compares them.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
 
+mod federation;
 mod file;
 
 use std::fs;
@@ -107,6 +109,8 @@ enum Task {
         #[arg(long, default_value_t = 0)]
         first: u64,
     },
+    /// Run seeds in which an operator moves the primary among three datacenters.
+    Federation(federation::Arguments),
     /// Reduce the plan of a failing seed, as long as it breaks the same invariant.
     Shrink {
         /// The seed.
@@ -364,6 +368,7 @@ fn execute(task: Task) -> Verdict {
         Task::Accidents { damage, seed, seeds, first } => {
             Ok(run_accidents(damage, seed, first, seeds))
         }
+        Task::Federation(arguments) => Ok(arguments.run()),
         Task::Meta { seeds, print } => meta(seeds, print),
         Task::Gossip(arguments) => gossip(&arguments),
     }

@@ -173,6 +173,7 @@ impl Machines {
             self.apply(conditions);
         }
         sleep((origin + timeline.length + programs.timeout_max()).saturating_sub(now())).await;
+        programs.audit().await;
         programs.report(&timeline)
     }
 

@@ -4,16 +4,17 @@ use tribune_base::duration;
 use tribune_base::time::Duration;
 
 use super::block::{Block, Mistake, Span, position};
+use super::operation::Operation;
 use super::topology::{Machines, Topology};
 use super::workload::{Action, Workload};
 
-/// A block `fault`.
+/// A block `fault`, or a block `action` with a time.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) line: usize,
     pub(super) effect: Effect,
     pub(super) targets: Vec<Target>,
-    /// The selectors of the targets.
+    /// The selectors of the targets, or what an action does.
     pub(super) subject: String,
     pub(super) start: Start,
     /// `None`: it never ends.
@@ -35,6 +36,8 @@ pub(super) enum Effect {
     Slow(Peers, Duration),
     /// The instances of this service stop working.
     FailCheck(usize),
+    /// The operator begins this on the machine.
+    Action(Operation),
 }
 
 /// The other ends of the links that a fault affects. Links among its targets are never affected.
@@ -100,12 +103,7 @@ impl Fault {
         if targets.is_empty() {
             return Err(block.missing(&format!("machines in {member}")));
         }
-        let start = match (block.span("at", Duration::ZERO)?, block.span("after", Duration::ZERO)?)
-        {
-            (Some(at), None) => Start::At(at),
-            (None, Some(after)) => Start::After(after),
-            _ => return Err(block.missing("either at or after")),
-        };
+        let start = Start::read(block)?;
         let in_turn = block.duration("in_turn", TIME_MIN)?;
         if in_turn.is_some() && !targets.iter().all(|it| matches!(it, Target::Machines(_))) {
             return Err(block.mistake("in_turn", "needs machines that are known before the run"));
@@ -151,8 +149,13 @@ impl Fault {
             | Effect::Crash
             | Effect::Isolate(..)
             | Effect::Slow(..)
-            | Effect::FailCheck(_) => Ok(()),
+            | Effect::FailCheck(_)
+            | Effect::Action(_) => Ok(()),
         }
+    }
+
+    pub(super) const fn is_action(&self) -> bool {
+        matches!(self.effect, Effect::Action(_))
     }
 
     /// Says what happens to `subject`.
@@ -179,8 +182,19 @@ impl Fault {
             Effect::FailCheck(service) => {
                 format!("failure of {} on {subject}", workload.services[*service].name)
             }
+            Effect::Action(_) => subject.to_owned(),
         };
         if self.flap.is_some() { text + ", on and off" } else { text }
+    }
+}
+
+impl Start {
+    pub(super) fn read(block: &Block<'_>) -> Result<Self, Mistake> {
+        match (block.span("at", Duration::ZERO)?, block.span("after", Duration::ZERO)?) {
+            (Some(at), None) => Ok(Self::At(at)),
+            (None, Some(after)) => Ok(Self::After(after)),
+            _ => Err(block.missing("either at or after")),
+        }
     }
 }
 

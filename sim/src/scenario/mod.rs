@@ -14,6 +14,7 @@
 
 mod block;
 mod fault;
+mod operation;
 mod program;
 mod report;
 mod search;
@@ -32,15 +33,16 @@ use tribune_base::time::Duration;
 use crate::turmoil::wan::{Size, random_clients};
 use block::Block;
 pub use block::Mistake;
-use fault::Fault;
 pub use fault::Role;
+use fault::{Effect, Fault};
+use operation::{Folder, Operation, read_actions};
 pub use program::{Cluster, Endpoint, Programs};
 pub use report::{Kind, Period, Report, Row};
 pub use search::{WorstCase, shrink};
 pub use settings::Settings;
 pub use timeline::{Conditions, Timeline};
 pub use topology::{Machine, Machines, Topology};
-use workload::{Policy, Workload};
+use workload::{Action, Policy, Workload};
 pub use world::run;
 
 /// The content of a scenario file.
@@ -51,7 +53,9 @@ pub struct Scenario {
     /// The settings of their agents.
     pub settings: Settings,
     workload: Workload,
+    /// With the actions that have a time.
     faults: Vec<Fault>,
+    folders: Vec<Folder>,
     /// `None`: the run ends some time after the last fault.
     duration: Option<Duration>,
     random_clients: Option<RandomClientsBlock>,
@@ -97,6 +101,11 @@ impl Scenario {
             let unused =
                 |it: &Policy| (format!("policy {}, without access control", it.name), it.line);
             settings.left_out.extend(workload.policies.iter().map(unused));
+            if let Some(it) =
+                workload.clients.iter().find(|it| matches!(it.action, Action::Revoke(_)))
+            {
+                return Err(Mistake::at(it.line, "revoke needs access control"));
+            }
         }
         let mut faults = Vec::new();
         for block in file.blocks("fault")? {
@@ -107,14 +116,34 @@ impl Scenario {
             }
             faults.push(fault);
         }
+        let folders = read_actions(&file, &topology, &mut faults)?;
         let duration = file.duration("duration", Duration::from_secs(1))?;
-        let this = Self { topology, settings, workload, faults, duration, random_clients };
+        let this = Self { topology, settings, workload, faults, folders, duration, random_clients };
         Timeline::check(&this).map(|()| this)
     }
 
     /// In the order of the file.
     pub fn client_names(&self) -> impl Iterator<Item = &str> {
         self.workload.clients.iter().map(|it| it.name.as_str())
+    }
+
+    /// Whether a copy or an action can replace what a client has written.
+    fn can_undo_writes(&self) -> bool {
+        1 < self.topology.datacenters.len() || self.faults.iter().any(Fault::is_action)
+    }
+
+    /// Whether an action can let a read of this key miss an acknowledged write.
+    fn can_outdate(&self, key: &str) -> bool {
+        let affects = |it: &Fault| match &it.effect {
+            Effect::Action(Operation::Share(folder)) => key.starts_with(folder),
+            Effect::Action(operation) => matches!(operation, Operation::Restore(_)),
+            Effect::PowerOff
+            | Effect::Crash
+            | Effect::Isolate(..)
+            | Effect::Slow(..)
+            | Effect::FailCheck(_) => false,
+        };
+        self.folders.iter().any(|it| key.starts_with(&it.name)) || self.faults.iter().any(affects)
     }
 
     /// How long a run goes on after the last change of a fault, unless the file has a duration.
@@ -132,10 +161,10 @@ impl RandomClientsBlock {
     fn read(file: &Block<'_>, workload: &Workload) -> Result<Option<Self>, Mistake> {
         let Some(block) = file.blocks("random_clients")?.pop() else { return Ok(None) };
         block.allow(&["burst"])?;
-        if !workload.services.is_empty() || !workload.clients.is_empty() {
+        if !workload.services.is_empty() || !workload.clients.is_empty() || file.has("action") {
             return Err(Mistake::at(
                 block.line,
-                "random_clients needs a file without services and clients",
+                "random_clients needs a file without services, clients and actions",
             ));
         }
         Ok(Some(Self { has_burst: block.flag("burst")? }))
@@ -151,6 +180,7 @@ const BLOCKS: &[&str] = &[
     "policy",
     "client",
     "fault",
+    "action",
     "expect",
     "duration",
     "random_clients",

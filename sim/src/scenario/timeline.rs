@@ -52,6 +52,8 @@ pub struct Conditions {
     pub(crate) round_trips: BTreeMap<(usize, usize), Duration>,
     /// The instances that do not work, as pairs of service and machine.
     pub(super) failing: BTreeSet<(usize, usize)>,
+    /// The actions that are due or done, in the order of time, as pairs of fault and machine.
+    pub(super) actions: Vec<(usize, usize)>,
 }
 
 impl Timeline {
@@ -117,6 +119,11 @@ impl Timeline {
         for step in self.steps.iter_mut().filter(|it| it.is_active(now)) {
             step.machines.extend(step.roles.drain(..).filter_map(&find));
             conditions.add(&scenario.faults[step.fault].effect, &step.machines);
+        }
+        let mut due: Vec<_> = self.steps.iter().filter(|it| it.begin <= now).collect();
+        due.sort_by_key(|it| it.begin);
+        for step in due.into_iter().filter(|it| scenario.faults[it.fault].is_action()) {
+            conditions.actions.extend(step.machines.first().map(|it| (step.fault, *it)));
         }
         conditions
     }
@@ -225,6 +232,7 @@ impl Conditions {
                     }
                 }
                 Effect::FailCheck(service) => _ = self.failing.insert((*service, own)),
+                Effect::Action(_) => {}
             }
         }
     }

@@ -66,8 +66,17 @@ pub(super) enum Action {
     Lookup(usize),
     Query(usize),
     Read(String),
+    /// A name that ends with a slash is a folder, in which each write creates a key.
     Write(String),
-    Lock { key: String, ttl: Duration, delay: Duration },
+    /// This number of tokens.
+    Revoke(usize),
+    /// Of this datacenter.
+    Status(usize),
+    Lock {
+        key: String,
+        ttl: Duration,
+        delay: Duration,
+    },
 }
 
 /// How a client reads.
@@ -138,7 +147,10 @@ impl Workload {
             Action::Lookup(service) => format!("{look_up} {}", self.services[*service].name),
             Action::Query(query) => format!("asks the query {}", self.queries[*query].name),
             Action::Read(key) => format!("{read} {key}"),
+            Action::Write(key) if key.ends_with('/') => format!("creates keys in {key}"),
             Action::Write(key) => format!("writes {key}"),
+            Action::Revoke(count) => format!("revokes {count} tokens"),
+            Action::Status(it) => format!("asks for the status of {}", topology.datacenters[*it]),
             Action::Lock { key, .. } => format!("contends for the lock {key}"),
         };
         text.extend(client.datacenter.map(|it| format!(" in {}", topology.datacenters[it])));
@@ -191,12 +203,13 @@ impl Workload {
         topology: &Topology,
     ) -> Result<(), Mistake> {
         const COMMON: [&str; 3] = ["on", "datacenter", "policy"];
-        const ACTIONS: [&str; 5] = ["lookup", "query", "read", "write", "lock"];
+        const ACTIONS: [&str; 7] = ["lookup", "query", "read", "write", "lock", "revoke", "status"];
         const OPTIONS: [&str; 6] = ["mode", "watch", "interval", "timeout", "ttl", "lock_delay"];
         block.allow(&[&COMMON[..], &ACTIONS, &OPTIONS].concat())?;
         let verb = block.one_of(&ACTIONS)?;
-        let (action, options) = self.read_action(verb, block)?;
-        block.allow(&[&COMMON[..], &[verb], options].concat())?;
+        let (action, options) = self.read_action(verb, block, topology)?;
+        let common = if verb == "status" { &COMMON[..1] } else { &COMMON };
+        block.allow(&[common, &[verb], options].concat())?;
         let watches = block.flag("watch")?;
         let has_dns = matches!(action, Action::Lookup(_) | Action::Query(_)) && !watches;
         let modes = &Mode::ALL[usize::from(!has_dns)..];
@@ -237,10 +250,17 @@ impl Workload {
         &self,
         verb: &str,
         block: &Block<'_>,
+        topology: &Topology,
     ) -> Result<(Action, &'static [&'static str]), Mistake> {
+        if verb == "revoke" {
+            let count = block.members[verb].as_u64().filter(|it| (1..=TOKENS_MAX).contains(it));
+            let wrong = || block.mistake(verb, &format!("must be a number from 1 to {TOKENS_MAX}"));
+            return Ok((
+                Action::Revoke(count.ok_or_else(wrong)? as usize),
+                &["interval", "timeout"],
+            ));
+        }
         let (subject, line) = (block.required_text(verb)?, block.line_of(verb));
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "/_-.".contains(it);
-        let is_key = subject.starts_with(char::is_alphanumeric) && subject.chars().all(is_plain);
         let key = subject.to_owned();
         Ok(match verb {
             "lookup" => {
@@ -252,7 +272,11 @@ impl Workload {
                     position(subject, self.queries.iter().map(|it| it.name.as_str()), line)?;
                 (Action::Query(query), &["mode", "interval", "timeout"])
             }
-            _ if !is_key => {
+            "status" => {
+                let datacenter = position(subject, topology.datacenter_names(), line)?;
+                (Action::Status(datacenter), &["interval", "timeout"])
+            }
+            _ if !is_key(subject) => {
                 let cause = "must be a key of letters, digits and / _ - . that begins with a letter or digit";
                 return Err(block.mistake(verb, cause));
             }
@@ -276,7 +300,14 @@ impl Workload {
                     block.mistake("stale_at_most", &format!("needs a client that writes {key}"))
                 );
             }
+            Action::Write(key) if key.ends_with('/') => &[Kind::Failed, Kind::Lost],
+            Action::Write(_) if block.has("lost_at_most") => {
+                let cause = "needs a client that writes in a folder, such as \"config/\"";
+                return Err(block.mistake("lost_at_most", cause));
+            }
             Action::Read(_) | Action::Write(_) => &[Kind::Failed],
+            Action::Revoke(_) => &[Kind::Failed, Kind::Lost],
+            Action::Status(_) => &[Kind::Failed, Kind::Lag],
             Action::Lock { .. } => &[Kind::NoHolder, Kind::TwoHolders],
         };
         let names: Vec<_> = kinds.iter().map(|it| format!("{}_at_most", it.name())).collect();
@@ -327,6 +358,15 @@ impl Expectation {
         format!("{client} never {verb} for more than {}", duration::format(self.limit))
     }
 }
+
+/// Whether a name needs no escapes in a path.
+pub(super) fn is_key(name: &str) -> bool {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/_-.".contains(it);
+    name.starts_with(char::is_alphanumeric) && name.chars().all(is_plain)
+}
+
+/// Each is created before the run.
+const TOKENS_MAX: u64 = 200;
 
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 

@@ -6,6 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tokio::sync::Notify;
 use tribune_agent::config::JoinSource;
 use tribune_base::time::Duration;
 
@@ -32,6 +33,8 @@ struct World<'a> {
     links: Links,
     conditions: Conditions,
     programs: Rc<Programs<TurmoilNet>>,
+    /// Tells the programs that the timeline is over.
+    has_ended: Rc<Notify>,
     random_clients: Option<RandomClients>,
     /// The simulated time at which the timeline began.
     origin: Duration,
@@ -102,10 +105,20 @@ impl<'a> World<'a> {
         let cluster =
             Cluster { net, endpoints, token: TOKEN.to_owned(), clock: crate::turmoil::now };
         let programs = Programs::new(Rc::clone(&scenario), cluster);
+        programs.set_agents(hosts.iter().map(|it| it.agent.clone()).collect());
+        let has_ended = Rc::new(Notify::new());
         if scenario.random_clients.is_none() {
-            let running = Rc::clone(&programs).run();
+            let (programs, has_ended) = (Rc::clone(&programs), Rc::clone(&has_ended));
             sim.client(PROGRAMS, async move {
-                running.await;
+                let audit = async {
+                    has_ended.notified().await;
+                    programs.audit().await;
+                };
+                tokio::select! {
+                    biased;
+                    () = Rc::clone(&programs).run() => {}
+                    () = audit => {}
+                }
                 Ok(())
             });
         }
@@ -121,6 +134,7 @@ impl<'a> World<'a> {
             links,
             conditions: Conditions::default(),
             programs,
+            has_ended,
             random_clients,
             origin: Duration::ZERO,
             steps: 0,
@@ -150,7 +164,10 @@ impl<'a> World<'a> {
         if ELECTION_MAX <= calm && self.conditions.stopped.is_empty() && self.has_healthy_links() {
             self.check_leaders();
         }
-        self.run_until(self.sim.elapsed() + self.programs.timeout_max())
+        self.run_until(self.sim.elapsed() + self.programs.timeout_max())?;
+        self.has_ended.notify_one();
+        while !self.step()? {}
+        None
     }
 
     fn has_started(&mut self) -> Option<bool> {
@@ -191,7 +208,7 @@ impl<'a> World<'a> {
         Some(())
     }
 
-    /// Returns whether all random clients have finished, or `None` after a violation.
+    /// Returns whether all clients have finished, or `None` after a violation.
     fn step(&mut self) -> Option<bool> {
         let (step, verdicts) = (self.sim.step(), self.programs.verdicts.clone());
         let have_finished =

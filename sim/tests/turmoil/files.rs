@@ -28,8 +28,15 @@ fn run(scenario: &Scenario, seed: u64) -> Report {
 #[test]
 #[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
 fn each_example_meets_its_expectations() {
-    for name in ["zone-loss", "failover", "quorum-loss", "lock", "replicated-keys", "three-or-five"]
-    {
+    for name in [
+        "zone-loss",
+        "failover",
+        "quorum-loss",
+        "lock",
+        "replicated-keys",
+        "three-or-five",
+        "primary-loss",
+    ] {
         let text = fs::read_to_string(format!("scenarios/{name}.hcl")).unwrap();
         let scenario = Scenario::parse(&text).unwrap();
         for_each_seed(5, |seed| {
@@ -97,4 +104,69 @@ fn a_slow_reader_has_no_trouble_without_a_fault() {
            duration = "2s""#,
     );
     assert_eq!(run(&scenario.unwrap(), 0).rows[0].periods, []);
+}
+
+/// dc2 is cut off from its primary and then promoted, while dc1 goes on writing.
+const FORCED: &str = r#"datacenter "dc1" { servers = 1 }
+datacenter "dc2" { servers = 1 }
+settings "all" { secure = true, primary_datacenter = "dc1" }
+action { share = "config/" }
+client "writer" { on = "dc1-n1", write = "config/" }
+client "revoker" { on = "dc1-n1", revoke = 4, interval = "1s" }
+client "monitor" { on = "dc2-n1", status = "dc2" }
+fault { isolate = "dc2", at = "2s", for = "25s" }
+action { promote = "dc2", force = true, at = "3s" }
+duration = "60s"
+expect "writer" { lost_at_most = "5s" }
+expect "revoker" { lost_at_most = "5s" }
+expect "monitor" { lag_at_most = "1s" }
+"#;
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn a_forced_promotion_loses_the_writes_of_the_old_primary_which_lists_them() {
+    let scenario = Scenario::parse(FORCED).unwrap();
+    let report = run(&scenario, 1);
+    let (json, text) = (report.json(&scenario), report.text(&scenario, ""));
+    assert!(report.breaks_no_invariant() && text.contains("or is listed as lost"), "{text}");
+    assert!(json["Actions"][0]["Error"].is_null(), "{text}");
+    assert!(text.contains("dc1: 2 revocations"), "{text}");
+    assert_eq!([0, 1, 2].map(|it| json["Expectations"][it]["Met"] == true), [false, true, false]);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn a_planted_loss_that_no_datacenter_lists_breaks_an_invariant() {
+    use tribune_base::bug::{Bug, with};
+
+    let scenario = Scenario::parse(FORCED).unwrap();
+    let text = with(Bug::F04, || run(&scenario, 1)).text(&scenario, "");
+    assert!(text.contains("listed as lost (FD-3)"), "{text}");
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "use .ci/run searches")]
+fn a_planned_promotion_loses_nothing_and_a_restore_the_writes_since_its_backup() {
+    let scenario = Scenario::parse(
+        r#"datacenter "dc1" { servers = 1 }
+           datacenter "dc2" { servers = 1 }
+           client "global" { on = "dc1-n1", write = "config/" }
+           client "local" { on = "dc1-n1", write = "own/" }
+           action { share = "config/", at = "0s" }
+           action { drain = "dc1", after = "1s" }
+           action { promote = "dc2", at = "6s" }
+           action { backup = "dc1", at = "8s" }
+           action { restore = "dc1", at = "11s" }
+           duration = "14s"
+           expect "global" { lost_at_most = "0s" }
+           expect "local" { lost_at_most = "0s" }"#,
+    )
+    .unwrap();
+    let report = run(&scenario, 1);
+    let (json, text) = (report.json(&scenario), report.text(&scenario, ""));
+    assert!(report.breaks_no_invariant() && !text.contains("WARNING"), "{text}");
+    assert_eq!(report.first_unmet(&scenario), Some(1), "{text}");
+    let lost = json["Expectations"][1]["Longest"].as_f64().unwrap();
+    assert!((2.5..3.5).contains(&lost), "{text}");
 }

@@ -4,6 +4,7 @@ use tokio::time::sleep;
 use tribune_base::time::Duration;
 use tribune_io::net::Net;
 
+use super::audit::Change;
 use super::{Program, successful};
 use crate::scenario::report::Kind;
 use crate::scenario::workload::Mode;
@@ -23,25 +24,34 @@ impl Writes {
         self.acknowledged[..count].last().map(|it| it.0)
     }
 
-    fn is_acknowledged(&self, number: u64) -> bool {
+    pub(super) fn is_acknowledged(&self, number: u64) -> bool {
         self.acknowledged.binary_search_by_key(&number, |it| it.0).is_ok()
     }
 }
 
 impl<N: Net> Program<N> {
-    /// Writes one value after the other.
+    /// Writes one value after the other. In a folder, each gets a key of its own.
     pub(super) async fn write_repeatedly(&self, key: &str) {
-        let path = format!("/v1/kv/{key}?");
+        let is_folder = key.ends_with('/');
         loop {
             let begin = self.all.now();
             let number = self.edit_writes(key, |it| {
                 it.attempted += 1;
                 it.attempted
             });
+            let name = if is_folder { format!("{key}{number}") } else { key.to_owned() };
+            let path = format!("/v1/kv/{name}?");
             let response = self.call(&path, Some(number.to_string()), self.client.timeout).await;
             let error = response.and_then(successful).err();
             if error.is_none() {
                 self.edit_writes(key, |it| it.acknowledged.push((number, self.all.now())));
+                let change = Change { name, number: Some(number), time: begin..self.all.now() };
+                if is_folder {
+                    self.edit_changes(|it| it.push(change));
+                } else if self.all.scenario.workload.writers(key).count() == 1 {
+                    // It supersedes the earlier ones. The numbers of several writers say nothing about their order.
+                    self.edit_changes(|it| *it = vec![change]);
+                }
             }
             self.record(begin, Vec::from_iter(error.map(|it| (Kind::Failed, it))));
             sleep(self.interval().saturating_sub(self.all.now() - begin)).await;
@@ -87,6 +97,7 @@ impl<N: Net> Program<N> {
             && writers
                 .any(|(client, machine)| self.all.datacenter_of(client, machine) == self.datacenter)
             && !is_copy
+            && !scenario.can_outdate(key)
     }
 
     fn edit_writes<T>(&self, key: &str, edit: impl FnOnce(&mut Writes) -> T) -> T {

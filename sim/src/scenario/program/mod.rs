@@ -1,14 +1,18 @@
 //! Runs the clients of a scenario on any network, and records what they see.
 
+mod audit;
 mod key;
 mod lock;
+mod operator;
 mod read;
 mod setup;
+mod token;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 
 use hyper::HeaderMap;
@@ -18,11 +22,14 @@ use tribune_base::time::Duration;
 use tribune_client::text::one_line;
 use tribune_io::net::Net;
 
+use self::audit::{Audit, Change};
+use self::operator::{Lags, Operator};
 use super::report::{Kind, Report, Sample};
 use super::timeline::{Conditions, Timeline};
 use super::workload::{Action, Client};
 use super::{Mistake, Scenario};
 use crate::turmoil::client::{self, Answer};
+use crate::turmoil::host::AgentAccess;
 use crate::turmoil::wan::{Journal, Verdicts, clients_name};
 
 /// How programs reach the agents of a scenario.
@@ -65,6 +72,11 @@ pub struct Programs<N> {
     /// By key.
     writes: RefCell<BTreeMap<String, key::Writes>>,
     locks: RefCell<BTreeMap<String, lock::Lock>>,
+    /// By client and machine: the acknowledged writes that no later one has superseded, and the lags.
+    changes: RefCell<BTreeMap<(usize, usize), Vec<Change>>>,
+    lags: RefCell<BTreeMap<(usize, usize), Lags>>,
+    operator: RefCell<Operator>,
+    audit: RefCell<Audit>,
 }
 
 /// One client on one machine.
@@ -98,6 +110,10 @@ impl<N: Net> Programs<N> {
             samples: RefCell::default(),
             writes: RefCell::default(),
             locks: RefCell::default(),
+            changes: RefCell::default(),
+            lags: RefCell::default(),
+            operator: RefCell::default(),
+            audit: RefCell::default(),
         })
     }
 
@@ -112,6 +128,9 @@ impl<N: Net> Programs<N> {
             for &machine in &client.machines {
                 running.spawn_local(Rc::new(self.program(number, machine)).supervise());
             }
+        }
+        if self.scenario.faults.iter().any(|it| it.is_action()) {
+            running.spawn_local(Rc::clone(&self).operate());
         }
         sleep(WARM_UP).await;
         self.origin.set(Some(self.now()));
@@ -133,6 +152,11 @@ impl<N: Net> Programs<N> {
         self.conditions.borrow_mut().clone_from(conditions);
     }
 
+    /// Lets the operator save and restore backups at these simulated agents, which are in the order of the machines.
+    pub(super) fn set_agents(&self, agents: Vec<AgentAccess>) {
+        self.operator.borrow_mut().agents = agents;
+    }
+
     /// How long the last requests of a run may take.
     pub fn timeout_max(&self) -> Duration {
         self.scenario.workload.clients.iter().map(|it| it.timeout).max().unwrap_or_default()
@@ -150,9 +174,39 @@ impl<N: Net> Programs<N> {
             for &machine in &client.machines {
                 let samples = self.samples.borrow().get(&(number, machine)).cloned();
                 report.add_row(number, Some(machine), samples.unwrap_or_default(), origin);
+                report.add_periods(Kind::Lost, self.losses(number, machine), origin);
+                report.add_periods(Kind::Lag, self.long_lags(number, machine), origin);
             }
         }
+        let audit = self.audit.borrow();
+        report.add_actions(&self.operator.borrow().results, origin);
+        report.listed.clone_from(&audit.listed);
+        report.unread.clone_from(&audit.unread);
         report
+    }
+
+    /// The times in which a program's acknowledged writes were undone. One ends with a write that has survived, or with a
+    /// pause in which none was acknowledged.
+    fn losses(&self, client: usize, machine: usize) -> Vec<Range<Duration>> {
+        let audit = self.audit.borrow();
+        let pause_min = self.scenario.workload.clients[client].interval * 3 / 2;
+        let mut times: Vec<Range<Duration>> = Vec::new();
+        for time in audit.undone.get(&(client, machine)).into_iter().flatten() {
+            match times.last_mut() {
+                Some(last) if time.start < last.end + pause_min => last.end = time.end,
+                Some(_) | None => times.push(time.clone()),
+            }
+        }
+        times
+    }
+
+    /// The lags that are longer than usual, or than an expectation allows.
+    fn long_lags(&self, client: usize, machine: usize) -> Vec<Range<Duration>> {
+        let expectations = self.scenario.workload.expectations.iter();
+        let limits = expectations.filter(|it| (it.client, it.kind) == (client, Kind::Lag));
+        let limit = limits.map(|it| it.limit).fold(USUAL_LAG_MAX, Duration::min);
+        let lags = self.lags.borrow().get(&(client, machine)).cloned().unwrap_or_default();
+        lags.into_values().filter(|it| limit < it.end - it.start).collect()
     }
 
     fn program(self: &Rc<Self>, number: usize, machine: usize) -> Program<N> {
@@ -183,14 +237,25 @@ impl<N: Net> Programs<N> {
         path: &str,
         body: Option<String>,
     ) -> Response {
-        let address = self.cluster.endpoints[machine].http;
-        let connected = self.cluster.net.connect(address).await;
-        let (stream, _) = connected.map_err(|_| "the agent is down")?;
         let method = match body {
             None => "GET",
             Some(_) if path == "/v1/query" => "POST",
             Some(_) => "PUT",
         };
+        self.request(machine, token, method, path, body).await
+    }
+
+    async fn request(
+        &self,
+        machine: usize,
+        token: &str,
+        method: &str,
+        path: &str,
+        body: Option<String>,
+    ) -> Response {
+        let address = self.cluster.endpoints[machine].http;
+        let connected = self.cluster.net.connect(address).await;
+        let (stream, _) = connected.map_err(|_| "the agent is down")?;
         let request = client::request(&address.to_string(), method, path, token);
         let response = client::send(stream, request, body.unwrap_or_default().into()).await;
         response.map_err(|_| "the agent has closed the connection".to_owned())
@@ -215,6 +280,8 @@ impl<N: Net> Program<N> {
     async fn work(self: Rc<Self>) {
         match &self.client.action {
             Action::Write(key) => self.write_repeatedly(key).await,
+            Action::Revoke(count) => self.revoke(*count).await,
+            Action::Status(datacenter) => self.watch_lag(*datacenter).await,
             Action::Lock { key, ttl, delay } => self.contend(key, *ttl, *delay).await,
             Action::Lookup(_) | Action::Read(_) if self.client.watches => self.watch().await,
             Action::Lookup(_) | Action::Query(_) | Action::Read(_) => self.clone().poll().await,
@@ -240,14 +307,30 @@ impl<N: Net> Program<N> {
         self.all.samples.borrow_mut().entry((self.number, self.machine)).or_default().push(sample);
     }
 
-    /// Sends a request to the agent. `path` has a query string, to which this adds the datacenter.
+    fn edit_changes<T>(&self, edit: impl FnOnce(&mut Vec<Change>) -> T) -> T {
+        edit(self.all.changes.borrow_mut().entry((self.number, self.machine)).or_default())
+    }
+
+    /// Sends a PUT with the body, or else a GET.
     async fn call(&self, path: &str, body: Option<String>, wait_max: Duration) -> Response {
-        let (begin, kind) = (self.all.now(), if body.is_some() { "put" } else { "get" });
+        self.request(if body.is_some() { "PUT" } else { "GET" }, path, body, wait_max).await
+    }
+
+    /// Sends a request to the agent. `path` has a query string, to which this adds the datacenter.
+    async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<String>,
+        wait_max: Duration,
+    ) -> Response {
+        let (begin, kind) = (self.all.now(), if method == "GET" { "get" } else { "put" });
         let mut path = path.to_owned();
         let datacenters = &self.all.scenario.topology.datacenters;
         path.extend(self.client.datacenter.map(|it| format!("&dc={}", datacenters[it])));
         let response =
-            within(wait_max, self.all.call(self.machine, &self.token, &path, body)).await;
+            within(wait_max, self.all.request(self.machine, &self.token, method, &path, body))
+                .await;
         let result = response.as_ref().map_or_else(Clone::clone, |it| it.0.status.to_string());
         self.note(kind, begin, &path, &result);
         response
@@ -297,6 +380,9 @@ const WARM_UP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// When the power returns, programs start after their agent.
 const START_DELAY: Duration = Duration::from_secs(1);
+
+/// A primary without changes confirms a copy every five seconds.
+const USUAL_LAG_MAX: Duration = Duration::from_secs(7);
 
 const POWER_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -7,8 +7,10 @@ use tribune_base::json::items;
 use tribune_base::time::Duration;
 use tribune_io::net::Net;
 
+use super::token::accessor;
 use super::{Programs, port, successful, within};
 use crate::scenario::Mistake;
+use crate::scenario::operation::Folder;
 use crate::scenario::workload::{Action, Service};
 
 impl<N: Net> Programs<N> {
@@ -19,6 +21,8 @@ impl<N: Net> Programs<N> {
                 |why| format!("{} does not start to work: {why}", topology.name(machine));
             self.wait_for(machine).await.map_err(|it| Mistake::of_file(unformed(it)))?;
         }
+        self.share_folders().await?;
+        self.create_tokens_to_revoke().await?;
         for datacenter in 0..topology.datacenters.len() {
             let server = topology.servers(datacenter).next().expect("a datacenter has a server");
             self.create_tokens(server).await?;
@@ -62,6 +66,41 @@ impl<N: Net> Programs<N> {
             self.put(server, "/v1/acl/policy", body, policy.line).await?;
             let body = json!({ "SecretID": secret(number), "Policies": [{ "Name": policy.name }] });
             self.put(server, "/v1/acl/token", body, policy.line).await?;
+        }
+        Ok(())
+    }
+
+    /// Shares the folders of the actions without a time, and waits until each datacenter has them.
+    async fn share_folders(&self) -> Result<(), Mistake> {
+        let (topology, configs) = (&self.scenario.topology, &self.scenario.settings.configs);
+        for Folder { name, line } in &self.scenario.folders {
+            let path = format!("/v1/federation/folder/{name}?dc={}", configs[0].primary_datacenter);
+            self.put(0, &path, Value::Null, *line).await?;
+            for datacenter in &topology.datacenters {
+                let path = format!("/v1/federation/status?dc={datacenter}");
+                let covers = |it: &Value| it.as_str().is_some_and(|it| name.starts_with(it));
+                let copied =
+                    self.until(0, &path, None, |it| items(&it["Folders"]).iter().any(covers));
+                copied.await.map_err(|it| {
+                    Mistake::at(*line, format!("{datacenter} does not copy this folder: {it}"))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create_tokens_to_revoke(&self) -> Result<(), Mistake> {
+        for (number, client) in self.scenario.workload.clients.iter().enumerate() {
+            let Action::Revoke(count) = client.action else { continue };
+            for &machine in &client.machines {
+                let mut servers =
+                    self.scenario.topology.servers(self.datacenter_of(client, machine));
+                let server = servers.next().expect("a datacenter has a server");
+                for token in 0..count {
+                    let body = json!({ "AccessorID": accessor(number, machine, token) });
+                    self.put(server, "/v1/acl/token", body, client.line).await?;
+                }
+            }
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tribune_base::time::Duration;
 
-use super::{Invariant, Period, Report, Row};
+use super::{ActionResult, Invariant, Period, Report, Row};
 use crate::scenario::Scenario;
 use crate::scenario::timeline::Timeline;
 use crate::scenario::workload::Expectation;
@@ -19,6 +19,8 @@ impl Report {
             "Length": number(self.timeline.length),
             "NotSimulated": scenario.left_out_json(),
             "Faults": self.timeline.json(scenario),
+            "Actions": Value::from_iter(self.actions.iter().map(|it| action(it, self.timeline.length))),
+            "Lost": Value::from_iter(scenario.topology.datacenter_names().zip(self.listed.iter().map(|it| json!(it)))),
             "Clients": Value::from_iter(self.rows.iter().map(|it| row(it, scenario))),
             "Expectations": Value::from_iter(expectations),
             "Invariants": Value::from_iter(self.invariants.iter().map(Invariant::json)),
@@ -80,6 +82,11 @@ impl Period {
         let Self { kind, begin, end, detail } = self;
         json!({ "Kind": kind.name(), "Begin": number(*begin), "End": number(*end), "Detail": detail })
     }
+}
+
+fn action(ActionResult { text, begin, end, error }: &ActionResult, length: Duration) -> Value {
+    let end = (*end < length).then(|| number(*end));
+    json!({ "Text": text, "Begin": number(*begin), "End": end, "Error": error })
 }
 
 fn row(row: &Row, scenario: &Scenario) -> Value {

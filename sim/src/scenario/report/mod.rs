@@ -4,13 +4,16 @@ mod html;
 mod json;
 pub(super) mod text;
 
+use std::ops::Range;
+
+use tribune_api::federation::LostChange;
 use tribune_base::time::Duration;
 
 use super::Scenario;
 use super::timeline::Timeline;
 use super::workload::Expectation;
 use crate::turmoil::wan::Verdicts;
-use crate::turmoil::wan::verdict::{INVARIANTS, LOCK_INVARIANT};
+use crate::turmoil::wan::verdict::{FILE_INVARIANTS, INVARIANTS};
 
 /// The result of one seed.
 #[derive(Clone, Debug)]
@@ -21,6 +24,20 @@ pub struct Report {
     pub rows: Vec<Row>,
     /// Those that the run has checked.
     pub(super) invariants: Vec<Invariant>,
+    pub(super) actions: Vec<ActionResult>,
+    /// What each datacenter lists as lost at the end. `None`: it does not answer.
+    pub(super) listed: Vec<Option<Vec<LostChange>>>,
+    /// The clients of which it is unknown whether they have lost writes, because no datacenter with their rows answers.
+    pub(super) unread: Vec<usize>,
+}
+
+/// How an action of the operator has ended.
+#[derive(Clone, Debug)]
+pub(super) struct ActionResult {
+    pub(super) text: String,
+    pub(super) begin: Duration,
+    pub(super) end: Duration,
+    pub(super) error: Option<String>,
 }
 
 /// What one program has seen, or what has happened to the lock of a client.
@@ -54,6 +71,10 @@ pub struct Period {
 pub enum Kind {
     /// An error, no answer in time, or no instance.
     Failed,
+    /// Its acknowledged writes were undone later.
+    Lost,
+    /// The primary has not confirmed the copy of a datacenter.
+    Lag,
     /// An instance that it cannot use.
     Dead,
     /// An old value, or a list that lacks a usable instance which it had before the faults.
@@ -95,13 +116,14 @@ pub(super) struct ExpectationResult {
 impl Report {
     pub(super) fn new(timeline: &Timeline, verdicts: &Verdicts) -> Self {
         let (violations, mut invariants) = (verdicts.violations(), Vec::new());
-        for &(id, what) in [&LOCK_INVARIANT].into_iter().chain(INVARIANTS) {
+        for &(id, what) in FILE_INVARIANTS.iter().chain(INVARIANTS) {
             if 0 < verdicts.count(id) {
                 let violation = violations.iter().find(|it| it.id == id).map(|it| it.text.clone());
                 invariants.push(Invariant { id, what, violation });
             }
         }
-        Self { timeline: timeline.clone(), rows: Vec::new(), invariants }
+        let (rows, actions, listed, unread) = Default::default();
+        Self { timeline: timeline.clone(), rows, invariants, actions, listed, unread }
     }
 
     /// Whether all expectations are met, and all invariants hold.
@@ -157,12 +179,43 @@ impl Report {
         self.rows.push(row);
     }
 
+    /// Adds periods to the last row.
+    pub(super) fn add_periods(
+        &mut self,
+        kind: Kind,
+        times: Vec<Range<Duration>>,
+        origin: Duration,
+    ) {
+        let relative = |at: Duration| at.saturating_sub(origin).min(self.timeline.length);
+        let row = self.rows.last_mut().expect("a row was added");
+        for time in times {
+            let (begin, end) = (relative(time.start), relative(time.end));
+            row.periods.extend((begin < end).then(|| Period {
+                kind,
+                begin,
+                end,
+                detail: String::new(),
+            }));
+        }
+        row.periods.sort_by_key(|it| it.begin);
+    }
+
+    pub(super) fn add_actions(&mut self, results: &[ActionResult], origin: Duration) {
+        for result in results {
+            let [begin, end] = [result.begin, result.end].map(|it| it.saturating_sub(origin));
+            self.actions.push(ActionResult { begin, end, ..result.clone() });
+        }
+    }
+
     /// A period that lasts until the end of the run may be longer than any limit.
     pub(super) fn judge(&self, expectation: &Expectation) -> ExpectationResult {
         let breaks = |it: &Period| expectation.limit < it.length() || self.is_unfinished(it);
         let periods = self.periods(expectation.client, expectation.kind);
         let worst = periods.into_iter().rev().max_by_key(|it| (breaks(&it.0), it.0.length()));
-        ExpectationResult { is_met: !worst.as_ref().is_some_and(|it| breaks(&it.0)), worst }
+        let is_unknown =
+            expectation.kind == Kind::Lost && self.unread.contains(&expectation.client);
+        let is_met = !is_unknown && !worst.as_ref().is_some_and(|it| breaks(&it.0));
+        ExpectationResult { is_met, worst }
     }
 
     /// The periods of a client that have this kind, each with the machine of its row, in the order of time.
@@ -190,8 +243,15 @@ impl Period {
 
 impl Kind {
     /// Those that no program wants.
-    pub const TROUBLES: [Self; 5] =
-        [Self::Failed, Self::Dead, Self::Stale, Self::NoHolder, Self::TwoHolders];
+    pub const TROUBLES: [Self; 7] = [
+        Self::Failed,
+        Self::Lost,
+        Self::Lag,
+        Self::Dead,
+        Self::Stale,
+        Self::NoHolder,
+        Self::TwoHolders,
+    ];
 
     /// In JSON, and in the names of expectations.
     pub(super) const fn name(self) -> &'static str {
@@ -211,6 +271,8 @@ impl Kind {
     const fn words(self) -> [&'static str; 3] {
         match self {
             Self::Failed => ["failed", "failed", "fails"],
+            Self::Lost => ["lost", "lost writes", "loses writes"],
+            Self::Lag => ["lag", "lag", "sees a lag"],
             Self::Dead => ["dead", "dead instances", "gets dead instances"],
             Self::Stale => ["stale", "stale answers", "gets stale answers"],
             Self::NoHolder => ["no_holder", "no holder", "lacks a holder"],

@@ -1,10 +1,11 @@
 //! A report as text for a terminal.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use tribune_base::time::Duration;
 
-use super::{ExpectationResult, Invariant, Kind, Period, Report};
+use super::{ActionResult, ExpectationResult, Invariant, Kind, Period, Report};
 use crate::scenario::Scenario;
 use crate::scenario::timeline::{Step, Timeline};
 use crate::scenario::topology::Machines;
@@ -22,15 +23,48 @@ impl Report {
     pub fn text(&self, scenario: &Scenario, title: &str) -> String {
         let (seed, length) = (self.timeline.seed, seconds(self.timeline.length));
         let mut text = heading(scenario, &format!("{title}, seed {seed}"), &length);
-        text += &section("Faults", fault_lines(scenario, &self.timeline));
+        let mut faults = self.timeline.clone();
+        faults.steps.retain(|it| !scenario.faults[it.fault].is_action());
+        text += &section("Faults", fault_lines(scenario, &faults));
+        text += &section("Actions", self.action_lines());
         let mut lines = Vec::new();
         for number in 0..scenario.workload.clients.len() {
             lines.push(client_line(scenario, number));
             lines.extend(self.outage_lines(scenario, number).iter().map(|it| format!("  {it}")));
         }
         text += &section("What the clients saw", lines);
+        text += &section("Changes that are listed as lost", self.listed_lines(scenario));
         text += &section("Expectations", self.expectation_lines(scenario));
         text + &section("Invariants", self.invariants.iter().map(Invariant::line))
+    }
+
+    fn action_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for ActionResult { text, begin, end, error } in &self.actions {
+            let error = error.as_ref().map(|it| format!(" (WARNING: it has failed: {it})"));
+            let times = range(*begin, *end, self.timeline.length);
+            lines.push(format!("{times}  {text}{}", error.unwrap_or_default()));
+        }
+        lines
+    }
+
+    fn listed_lines(&self, scenario: &Scenario) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (name, changes) in scenario.topology.datacenters.iter().zip(&self.listed) {
+            let Some(changes) = changes else {
+                lines.extend((!self.actions.is_empty()).then(|| format!("{name} does not answer")));
+                continue;
+            };
+            let mut counts = BTreeMap::<&str, usize>::new();
+            for change in changes {
+                let kind = if change.is_revocation { "revocation" } else { &change.kind };
+                *counts.entry(kind).or_default() += 1;
+            }
+            for (kind, count) in counts {
+                lines.push(format!("{name}: {count} {kind}{}", if count == 1 { "" } else { "s" }));
+            }
+        }
+        lines
     }
 
     pub(super) fn expectation_lines(&self, scenario: &Scenario) -> Vec<String> {
@@ -71,6 +105,11 @@ impl Report {
         }
         lines.sort();
         let mut lines: Vec<_> = lines.into_iter().map(|it| it.1).collect();
+        if self.unread.contains(&client) {
+            lines.push(
+                "lost writes are unknown: their datacenter does not answer at the end".to_owned(),
+            );
+        }
         if lines.is_empty() {
             lines.push("no trouble".to_owned());
         }

@@ -40,9 +40,11 @@ pub const INVARIANTS: &[Invariant] = &[
     ("panic", "no assertion in the program fails"),
 ];
 
-/// Only the clients of a scenario file check this one.
-pub(crate) const LOCK_INVARIANT: Invariant =
-    ("LK-4", "each new holder of a lock gets a greater fencing token");
+/// Only the clients of a scenario file check these.
+pub(crate) const FILE_INVARIANTS: &[Invariant] = &[
+    ("LK-4", "each new holder of a lock gets a greater fencing token"),
+    ("FD-3", "each acknowledged write survives, is superseded, or is listed as lost"),
+];
 
 /// The results of the checks so far. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +71,7 @@ pub struct Violation {
 impl Verdicts {
     /// Counts a check of the invariant `id`, and records a violation unless it `holds`.
     pub fn check(&self, id: &'static str, holds: bool, text: impl FnOnce() -> String) {
-        let mut all = INVARIANTS.iter().chain([&LOCK_INVARIANT]);
+        let mut all = INVARIANTS.iter().chain(FILE_INVARIANTS);
         debug_assert!(all.any(|it| it.0 == id), "{id} is not in the list");
         let mut state = self.0.borrow_mut();
         *state.counts.entry(id).or_default() += 1;

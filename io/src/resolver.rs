@@ -14,14 +14,13 @@ mod hosts;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, LazyLock, Mutex, Weak};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use self::hosts::Hosts;
-use crate::admission::lock;
 use crate::memory;
 use crate::semaphore::{KeyedSemaphore, acquire};
 
@@ -232,6 +231,10 @@ const NAMES_MAX: usize = 8_192;
 
 /// The limit of DNS.
 const NAME_LEN_MAX: usize = 255;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 #[cfg(test)]
 mod tests;

@@ -170,8 +170,10 @@ impl<A: Answers> Arrival<'_, A> {
             Plan::Remote(there) if request.method.changes() && has_local_token() => {
                 let there = Context { datacenter: there.datacenter.clone(), ..context.clone() };
                 let plan = attempt.route_of(request).plan(request, caller, &there);
-                if !matches!(plan, Plan::Remote(_)) {
-                    self.check_global(request, &plan, caller, attempt)?;
+                if !matches!(plan, Plan::Remote(_))
+                    && self.check_global(request, &plan, caller, attempt)?
+                {
+                    return Err(Error::bad(LOCAL_TOKEN));
                 }
                 false
             }
@@ -185,7 +187,13 @@ impl<A: Answers> Arrival<'_, A> {
             | Plan::Operator { .. }
             | Plan::OtherAgent(_) => false,
         };
-        if is_global && has_local_token() { Err(Error::bad(LOCAL_TOKEN)) } else { Ok(is_global) }
+        // The primary executes its own requests, so the token need not leave.
+        let stays = state.federation().is_some_and(Federation::is_primary);
+        if is_global && !stays && has_local_token() {
+            Err(Error::bad(LOCAL_TOKEN))
+        } else {
+            Ok(is_global)
+        }
     }
 
     /// The first step of a global write outside of the primary.
@@ -244,4 +252,4 @@ fn outdated(progress: Progress) -> Step {
     Step::Done(Response::from(PrimaryAnswer::outdated(progress)).into())
 }
 
-const LOCAL_TOKEN: &str = "A local token cannot change global data, because it is valid in one datacenter only. Use a global token";
+const LOCAL_TOKEN: &str = "A local token cannot change global data through another datacenter, because it is valid in its own only. Use a global token";

@@ -130,14 +130,16 @@ fn mixed_writes_locks_and_ttls_are_refused_also_in_the_primary() {
 }
 
 #[test]
-fn a_local_token_changes_only_local_rows() {
+fn a_local_token_changes_global_rows_only_in_the_primary() {
     let mut world = federation();
     let body = json!({ "Local": true, "Policies": [{ "Name": "global-management" }] }).to_string();
     for at in ["n1", "c9"] {
         let token = json_of(&world.send(at, ROOT, Put, "acl/token", &body));
         let token = token["SecretID"].as_str().unwrap();
         for target in ["kv/g/a", "kv/g/a?dc=dc1", "kv/g/a?dc=dc3", "acl/token"] {
-            assert_response(&world.send(at, token, Put, target, "{}"), 400, "Use a global token");
+            let stays = at == "n1" && !target.ends_with("dc3");
+            let (status, text) = if stays { (200, "") } else { (400, "Use a global token") };
+            assert_response(&world.send(at, token, Put, target, "{}"), status, text);
         }
         assert_response(&world.send(at, token, Put, "kv/a", ""), 200, "true");
         assert_response(&world.send(at, token, Put, "acl/token", &body), 200, "SecretID");

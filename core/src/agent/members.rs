@@ -27,7 +27,12 @@ impl Agent {
                 let event = membership.under_other_name(pool, &event).unwrap_or(event);
                 match pool {
                     PoolKind::Lan => self.on_member(&event),
-                    PoolKind::Wan => membership.on_wan_member(cx, &event),
+                    PoolKind::Wan => {
+                        membership.on_wan_member(cx, &event);
+                        if let Some(server) = self.role.server_mut() {
+                            server.on_wan_member(cx, membership);
+                        }
+                    }
                 }
             }
             PoolEvent::Namesake(name, address) => {

@@ -164,6 +164,12 @@ impl Leadership {
         self.acl.configure(leader);
         self.catalog.begin(leader);
         self.settings.begin(leader);
+        self.federation.review(leader);
+    }
+
+    /// A server of the WAN pool has changed. A former primary accepts writes until it has followed the higher epoch.
+    pub(super) fn on_wan_member(&mut self, leader: &mut LeaderContext<'_>) {
+        self.federation.review(leader);
     }
 
     /// Executes the duties that are due.

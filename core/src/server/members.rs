@@ -76,6 +76,11 @@ impl Server {
         self.lead(cx, membership, |it, leader| it.on_member(leader, &event.member, event.change));
     }
 
+    /// A member of the WAN pool has changed.
+    pub(crate) fn on_wan_member(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        self.lead(cx, membership, |it, leader| it.on_wan_member(leader));
+    }
+
     /// Another server has confirmed what gossip says about it.
     pub(crate) fn on_server_confirmed(
         &mut self,

@@ -47,7 +47,9 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
             due.into_iter().for_each(|it| writer.remove(it));
         }
         Command::Copy(removed, written) => {
-            removed.iter().for_each(|it| writer.remove_copy(*it));
+            for key in removed {
+                writer.remove_copy(*key);
+            }
             written.iter().for_each(|it| writer.put(it.clone()));
         }
         Command::Copied(Ok(index)) => writer.rows.status.copied = (*index, stamp),
@@ -280,7 +282,9 @@ impl Writer<'_> {
             let issued =
                 self.rows.by_key.values().filter(|it| it.belongs_to(method) && !it.is_global());
             let issued: Vec<_> = issued.map(|it| it.key()).collect();
-            issued.into_iter().for_each(|it| self.remove(it));
+            for key in issued {
+                self.remove(key);
+            }
         }
         self.remove(key);
     }

@@ -81,8 +81,8 @@ impl Description {
     fn operation(&self, method: &str, target: &str) -> Option<&Value> {
         let path = target.split('?').next()?;
         let matching = entries(&self.document["paths"]).filter(|(template, _)| {
-            let count =
-                if template.ends_with("{key}") { template.split('/').count() } else { usize::MAX };
+            let has_slashes = template.ends_with("{key}") || template.ends_with("{folder}");
+            let count = if has_slashes { template.split('/').count() } else { usize::MAX };
             let mut parts = path.splitn(count, '/');
             let fits =
                 |it: &str| parts.next().is_some_and(|part| part == it || it.starts_with('{'));

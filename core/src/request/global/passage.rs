@@ -93,6 +93,7 @@ impl Passage<'_> {
             Some(Phase::Paused { wait, was_sent }) => {
                 self.go_on_pausing(self.after(wait, &result), was_sent)
             }
+            Some(Phase::Copying { .. }) if bug!(F16) => Next::Reply(Err(self.unsettled())),
             Some(Phase::Copying { wait, execution, answer, pretty }) => {
                 self.await_copy(self.after(wait, &result), execution, answer, pretty)
             }
@@ -187,9 +188,6 @@ impl Passage<'_> {
         let state = &self.view.snapshot;
         if wait.goal.is_reached(state) || wait.until <= self.now || bug!(F14) {
             return Next::Reply(Ok(execution.response(state, answer, pretty).into()));
-        }
-        if bug!(F16) {
-            return Next::Reply(Err(self.unsettled()));
         }
         self.attempt.phase = Some(Phase::Copying { wait, execution, answer, pretty }.into());
         Next::Execute(wait.call(state, self.now))

@@ -48,9 +48,12 @@ impl Federation {
             (position.cursor, position.known) = (position.complete, position.known.min(fork));
             return;
         }
+        if bug!(F04) {
+            return self.compare_all(|_| None);
+        }
         let known = position.complete.max(position.known).min(fork);
-        self.compare_all(|number| (fork < number && !bug!(F04)).then_some(fork));
-        self.position.known = if bug!(F04) { 0 } else { known };
+        self.compare_all(|number| (fork < number).then_some(fork));
+        self.position.known = known;
     }
 
     /// Compares the deletions again that have matched a primary whose epoch the next lineage lacks.

@@ -159,6 +159,7 @@ fn the_old_primary_steps_down_and_its_lost_changes_are_applied() {
 
         assert!(refusal(&two, "datacenter promote dc2").contains("may be lost"));
         assert!(run(&two, "datacenter promote -force dc2").contains("in epoch"));
+        assert!(refusal(&two, "datacenter lost").contains("dc1 may have lost further changes"));
         run(&two, "kv put config/both new");
         assert_eq!(
             two.caller().with_token("").call("PUT", "/v1/acl/bootstrap", b"").unwrap().status,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use tokio::time::timeout;
-use tribune_api::federation::{Report, Status};
+use tribune_api::federation::{ANY_OPEN, Report, Status};
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
@@ -20,6 +20,8 @@ pub(super) struct Survey {
     pub(super) names: Vec<String>,
     /// Those that have not answered the last time. They hold the next round up only briefly.
     silent: BTreeSet<String>,
+    /// Whether the command is about all datacenters.
+    is_of_all: bool,
 }
 
 impl Survey {
@@ -29,9 +31,12 @@ impl Survey {
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         client.api.shared.retain(|it| it.0 != "dc");
         match &target.datacenter {
-            Some(name) if !name.is_empty() => {
-                Ok(Self { client, names: vec![name.clone()], silent: BTreeSet::new() })
-            }
+            Some(name) if !name.is_empty() => Ok(Self {
+                client,
+                names: vec![name.clone()],
+                silent: BTreeSet::new(),
+                is_of_all: false,
+            }),
             Some(_) | None => Self::of_all(client),
         }
     }
@@ -49,7 +54,7 @@ impl Survey {
     pub(super) fn of_all(client: Client) -> Result<Self, Failure> {
         let names = client.get("/v1/catalog/datacenters", &[]).and_then(Reply::json);
         let names = names.map_err(|error| format!("Error listing the datacenters: {error}"))?;
-        Ok(Self { client, names, silent: BTreeSet::new() })
+        Ok(Self { client, names, silent: BTreeSet::new(), is_of_all: true })
     }
 
     /// The reports of all datacenters. Fails if the first one refuses the token. Another one may have tokens of its own.
@@ -77,6 +82,9 @@ impl Survey {
             }
             reports.push(Report { datacenter: name.clone(), status: answer.map_err(reason) });
         }
+        if self.is_of_all {
+            add_absent_primaries(&mut reports);
+        }
         Ok(reports)
     }
 
@@ -99,6 +107,18 @@ impl Survey {
         body: Bytes,
     ) -> Result<(), RequestError> {
         self.client.request(method, path, query, body)?.json::<serde_json::Value>().map(drop)
+    }
+}
+
+/// A server that has restarted does not know a datacenter that is down. The record names those that were the primary.
+fn add_absent_primaries(reports: &mut Vec<Report>) {
+    let answers = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let primaries: BTreeSet<_> = answers.flat_map(|it| it.relatives.clone()).collect();
+    for datacenter in primaries {
+        if datacenter != ANY_OPEN && reports.iter().all(|it| it.datacenter != datacenter) {
+            let status = Err("it is not in the WAN pool".to_owned());
+            reports.push(Report { datacenter, status });
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Turmoil as a [world](World) with three datacenters, in which the primary moves.
+//! Turmoil as a world with three datacenters, in which the primary moves.
 
 use std::collections::BTreeSet;
 use std::io;

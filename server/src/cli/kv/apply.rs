@@ -174,10 +174,7 @@ impl Apply {
                 let exception =
                     format!(", except {unhealthy} that fail their checks and do not count");
                 let exception = if unhealthy == 0 { "" } else { &exception };
-                let unverified = match watch.unverified() {
-                    [] => String::new(),
-                    names => format!(". Those in {} are not verified", names.join(", ")),
-                };
+                let unverified = watch.unverified();
                 terminal.line(format!("Success! The instances are healthy{exception}{unverified}"));
                 Ok(())
             }

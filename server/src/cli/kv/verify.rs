@@ -201,9 +201,12 @@ impl Watch {
         }
     }
 
-    /// The datacenters that have copies of the keys, and whose instances are not verified.
-    pub(super) fn unverified(&self) -> &[String] {
-        &self.readers.unverified
+    /// The end of a success message, which names the datacenters whose instances are not verified.
+    pub(super) fn unverified(&self) -> String {
+        match &self.readers.unverified[..] {
+            [] => String::new(),
+            names => format!(". Those in {} are not verified", names.join(", ")),
+        }
     }
 
     /// A deployment must stay possible while one datacenter is down.
@@ -245,7 +248,7 @@ impl Readers {
     }
 
     fn give_up(&mut self, datacenter: String, error: &Failure, terminal: &mut Terminal<'_>) {
-        let why = tribune_client::text::one_line(&error.to_string()).to_string();
+        let why = tribune_client::text::one_line(&error.to_string());
         terminal.note(format!("Warning: the instances in {datacenter} are not verified: {why}"));
         self.unverified.push(datacenter);
     }

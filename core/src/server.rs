@@ -61,8 +61,8 @@ use self::client_problems::ClientProblems;
 use self::old_voters::OldVoters;
 use self::own_moves::ServerMoves;
 use self::recovery_check::RecoveryCheck;
+use crate::common::failure_reports::FailureReports;
 use crate::common::files::Files;
-use crate::common::hearing::Hearing;
 use crate::common::local::LocalSync;
 use crate::common::membership::Membership;
 use crate::common::strangers::Strangers;
@@ -107,7 +107,7 @@ pub(crate) struct Server {
     locks: LockWaits,
     discovery: Discovery,
     contact: GossipContact,
-    hearing: Hearing,
+    failure_reports: FailureReports,
     bootstrap: Bootstrap,
     /// The moves of the other servers, and those of this one.
     moves: Moves,
@@ -172,7 +172,7 @@ impl Server {
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
             contact: GossipContact::default(),
-            hearing: Hearing::default(),
+            failure_reports: FailureReports::default(),
             bootstrap: Bootstrap::default(),
             is_review_due: true,
             has_compared_early: false,

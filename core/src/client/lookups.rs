@@ -20,7 +20,7 @@ use tribune_state::excerpt::{Excerpt, Subject};
 use super::amendment::{Knowledge, OwnServices};
 use super::link::Link;
 use super::table::Table;
-use crate::common::hearing::Hearing;
+use crate::common::failure_reports::FailureReports;
 use crate::common::membership::Membership;
 use crate::contract::reply::Restart;
 use crate::contract::saved_cache::{
@@ -55,7 +55,7 @@ pub(crate) struct Lookups {
     off_until: Option<Instant>,
     /// The contact as it was last published, and the number of such changes.
     published: (Contact, u64),
-    hearing: Hearing,
+    failure_reports: FailureReports,
     /// When the views from an earlier run become too old, unless a server has updated them.
     restored_until: Option<Instant>,
     /// The same by the wall clock, which may be set meanwhile.
@@ -226,7 +226,7 @@ impl Lookups {
         if is_server {
             self.link.on_server_joined(cx);
         }
-        self.hearing.on_member(member);
+        self.failure_reports.on_member(member);
         if !self.link.contact.has_leader {
             self.amend(cx, nearby, Some(&member.name));
         }
@@ -235,7 +235,7 @@ impl Lookups {
     /// A packet of the gossip pool has arrived.
     pub(crate) fn on_packet(&mut self, cx: &mut Cx, nearby: Nearby<'_>) {
         let interval = cx.config().gossip.probe_interval;
-        if self.hearing.on_packet(cx.now(), interval) && !self.link.contact.has_leader {
+        if self.failure_reports.on_packet(cx.now(), interval) && !self.link.contact.has_leader {
             self.amend(cx, nearby, None);
         }
     }
@@ -252,8 +252,9 @@ impl Lookups {
         (membership, local): Nearby<'_>,
         change: impl FnOnce(&mut Table, &Knowledge<'_>) -> Vec<ViewId>,
     ) {
-        let is_gone =
-            |node: &str| membership.lan().member(node).is_some_and(|it| self.hearing.is_gone(it));
+        let is_gone = |node: &str| {
+            membership.lan().member(node).is_some_and(|it| self.failure_reports.is_gone(it))
+        };
         let knowledge = Knowledge {
             is_gone: (!self.link.contact.has_leader).then_some(&is_gone),
             own: self.own.map(|_| OwnServices::of(local)),

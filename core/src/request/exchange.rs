@@ -27,7 +27,7 @@ use tribune_base::{bug, cbor};
 use tribune_state::catalog::Name;
 
 use self::cached::Cached;
-use super::global::{Next, Passage};
+use super::global::{Forwarding, Next};
 use super::{Arrival, Attempt, Step};
 use crate::contract::call::Call;
 use crate::contract::reply::Reply;
@@ -278,11 +278,11 @@ impl<'a> Exchange<'a> {
     pub fn on_reply(&mut self, mut result: Result<Reply, Error>, snapshot: &AgentSnapshot<'_>) {
         debug_assert!(self.actions.is_empty(), "a reply comes before its task");
         debug_assert_ne!(self.source, Source::View, "a reply has no task");
-        if Passage::is_needed(&self.attempt, &result)
+        if Forwarding::is_needed(&self.attempt, &result)
             && let Some(request) = self.incoming.http()
         {
             let (view, now, attempt) = (snapshot.view, snapshot.now, &mut self.attempt);
-            let next = Passage { request, view, now, attempt }.on_reply(result);
+            let next = Forwarding { request, view, now, attempt }.on_reply(result);
             match next {
                 Next::Execute(call) => return self.submit(Task::new(Step::Submit(call))),
                 Next::Reply(reply) => result = reply,

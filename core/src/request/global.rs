@@ -14,9 +14,9 @@
 //! So the server first commits a receipt with the epoch, which inquiries follow. Without that receipt, the write has not left
 //! this datacenter, and never will. The next attempt needs a new number, which that agent takes after its inquiry.
 //!
-//! This file has the decisions of an evaluation, and `passage.rs` has what follows each call.
+//! This file has the decisions of an evaluation, and `forwarding.rs` has what follows each call.
 
-mod passage;
+mod forwarding;
 
 use tribune_acl::Caller;
 use tribune_api::acl::Change;
@@ -27,7 +27,7 @@ use tribune_api::plan::{Consistency, Context, Plan, Write, WriteAnswer};
 use tribune_state::Command;
 use tribune_state::federation::{self, Federation};
 
-pub(super) use self::passage::{Next, Passage, Phase};
+pub(super) use self::forwarding::{Forwarding, Next, Phase};
 use super::access::without_local;
 use super::{Arrival, Attempt, Step};
 use crate::contract::call::Call;
@@ -229,7 +229,7 @@ impl<A: Answers> Arrival<'_, A> {
             return Ok(Step::Submit(Call::Write(Write { entry, caller, answer, pretty })));
         }
         let passed = PassedWrite { epoch: epoch.clone(), conditions };
-        Ok(Step::Submit(self.passage(request, attempt).send(&passed, answer, pretty)))
+        Ok(Step::Submit(self.forwarding(request, attempt).send(&passed, answer, pretty)))
     }
 
     fn pause(&self, goal: Progress, attempt: &mut Attempt) -> Step {
@@ -238,8 +238,8 @@ impl<A: Answers> Arrival<'_, A> {
         Step::Submit(call)
     }
 
-    fn passage<'a>(&'a self, request: &Request<'a>, attempt: &'a mut Attempt) -> Passage<'a> {
-        Passage { request: request.clone(), view: self.view, now: self.now, attempt }
+    fn forwarding<'a>(&'a self, request: &Request<'a>, attempt: &'a mut Attempt) -> Forwarding<'a> {
+        Forwarding { request: request.clone(), view: self.view, now: self.now, attempt }
     }
 
     /// Whether the view has all changes of the record from before the request.

@@ -60,7 +60,7 @@ impl Server {
         event: &MemberEvent,
     ) {
         let id = ServerId::from(event.member.id);
-        self.hearing.on_member(&event.member);
+        self.failure_reports.on_member(&event.member);
         self.is_review_due |= self.consensus.cluster().is_none();
         match event.change {
             Change::Join | Change::Update if needs_confirmation(cx, &event.member) => {}

@@ -19,7 +19,7 @@ impl Server {
     /// A packet of gossip has arrived.
     pub(crate) fn on_packet(&mut self, cx: &Cx, pool: PoolKind) {
         if pool == PoolKind::Lan {
-            self.hearing.on_packet(cx.now(), cx.config().gossip.probe_interval);
+            self.failure_reports.on_packet(cx.now(), cx.config().gossip.probe_interval);
         }
     }
 
@@ -29,7 +29,7 @@ impl Server {
         let is_lost = self.consensus.raft().leader().is_none()
             && (was_lost || self.has_lost_quorum(cx, membership));
         let loss = is_lost.then(|| {
-            let failed = membership.lan().members().filter(|it| self.hearing.is_gone(it));
+            let failed = membership.lan().members().filter(|it| self.failure_reports.is_gone(it));
             QuorumLoss { failed: failed.map(|it| Arc::clone(&it.name)).collect() }
         });
         cx.directory.set_quorum_loss(loss);
@@ -47,7 +47,7 @@ impl Server {
 
     /// Whether a majority of the voters may be running. A server that hears no member believes none of its failures.
     fn can_elect(&self, membership: &Membership) -> bool {
-        let running = membership.lan().members().filter(|it| !self.hearing.is_gone(it));
+        let running = membership.lan().members().filter(|it| !self.failure_reports.is_gone(it));
         let running: BTreeSet<_> = running.map(|it| ServerId::from(it.id)).collect();
         let voters = &self.consensus.raft().configuration().voters;
         voters.len() < 2 * voters.keys().filter(|it| running.contains(it)).count()

@@ -141,7 +141,7 @@ pub struct Position {
 
 /// Why a row here may be a change that the primary lacks.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
-pub(crate) struct Doubt {
+pub(crate) struct PossibleLoss {
     /// The primary's changes after this number were made without knowing the row.
     #[n(0)]
     fork: u64,
@@ -158,7 +158,7 @@ pub(crate) struct Doubt {
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
 pub(crate) struct MatchedDeletion {
     #[n(0)]
-    doubt: Doubt,
+    loss: PossibleLoss,
     #[n(1)]
     epoch: u64,
 }
@@ -209,7 +209,7 @@ pub(crate) enum Record {
     #[n(4)]
     Version(#[n(0)] Name, #[n(1)] Version),
     #[n(5)]
-    Unconfirmed(#[n(0)] Name, #[n(1)] Option<Doubt>),
+    Unconfirmed(#[n(0)] Name, #[n(1)] Option<PossibleLoss>),
     #[n(6)]
     Lost(#[n(0)] Box<LostId>, #[n(1)] Box<Lost>),
     #[n(7)]
@@ -231,7 +231,7 @@ pub struct Federation {
     versions: Versions,
     /// The rows that the primary has not sent yet since a comparison began. Those that remain at its end are deleted.
     /// Invariant: none has a version.
-    unconfirmed: Tree<Name, Option<Doubt>>,
+    unconfirmed: Tree<Name, Option<PossibleLoss>>,
     lost: size::Rows<LostId, Lost>,
     /// Each stays until its row is created again, or this datacenter follows a lineage without its epoch.
     matched: Tree<Name, MatchedDeletion>,
@@ -412,8 +412,8 @@ impl table::Table for Table {
         for (name, version) in federation.versions.after(0) {
             out(Record::Version(name.clone(), version));
         }
-        for (name, doubt) in federation.unconfirmed.iter() {
-            out(Record::Unconfirmed(name.clone(), *doubt));
+        for (name, loss) in federation.unconfirmed.iter() {
+            out(Record::Unconfirmed(name.clone(), *loss));
         }
         for (id, lost) in federation.lost() {
             out(Record::Lost(id.clone().into(), lost.clone().into()));

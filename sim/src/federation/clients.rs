@@ -1,4 +1,4 @@
-//! The clients of each datacenter. They stop when the operator has done all chores.
+//! The clients of each datacenter. They stop when the operator has done all operations.
 
 use std::collections::BTreeSet;
 

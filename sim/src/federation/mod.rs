@@ -38,7 +38,7 @@ use tribune_base::bug::Bug;
 use tribune_base::time::Duration;
 use tribune_state::Snapshot;
 
-use self::plan::Chore;
+use self::plan::Operation;
 pub(crate) use self::plan::{DATACENTERS, Plan};
 use self::site::Site;
 use crate::accidents::federation::Datacenters;
@@ -105,7 +105,7 @@ pub fn may_show(bug: Bug, seed: u64) -> bool {
     match bug.id() {
         "F01" | "F17" => plan.is_calm(),
         "F16" => !plan.is_calm(),
-        "F18" => plan.chores.contains(&Chore::Split),
+        "F18" => plan.operations.contains(&Operation::Split),
         _ => true,
     }
 }

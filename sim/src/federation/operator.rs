@@ -1,4 +1,4 @@
-//! The chores of the operator, and the faults beside them.
+//! The operations of the operator, and the faults beside them.
 
 use bytes::Bytes;
 use tribune_api::federation::{Promotion, Report, Step};
@@ -8,7 +8,7 @@ use tribune_base::time::Duration;
 
 use super::clients::result_of;
 use super::history::{Span, WriteResult};
-use super::plan::Chore;
+use super::plan::Operation;
 use super::row::FOLDER;
 use super::site::{Fault, Site, WRITE_MAX, number_of, request};
 use super::{Checked, DATACENTERS, join};
@@ -28,20 +28,20 @@ pub(super) struct Command {
 
 pub(super) async fn operate(site: &Site) -> Checked {
     site.pause(4_000).await;
-    for (done, chore) in site.plan.chores.iter().enumerate() {
+    for (done, operation) in site.plan.operations.iter().enumerate() {
         if site.plan.shares_after <= done && !site.is_shared.get() {
             share(site).await?;
             site.pause(4_000).await;
         }
-        site.note(|| format!("{chore:?}"));
+        site.note(|| format!("{operation:?}"));
         let primary = find_primary(site).await?;
-        match chore {
-            Chore::Promote | Chore::Repeat => promote(site, primary, *chore).await?,
-            Chore::Drain => drain(site, primary).await,
-            Chore::Restore => restore(site, primary).await?,
-            Chore::Disaster => disaster(site, primary).await?,
-            Chore::Abort => abort(site, primary).await?,
-            Chore::Split => split(site, primary).await?,
+        match operation {
+            Operation::Promote | Operation::Repeat => promote(site, primary, *operation).await?,
+            Operation::Drain => drain(site, primary).await,
+            Operation::Restore => restore(site, primary).await?,
+            Operation::Disaster => disaster(site, primary).await?,
+            Operation::Abort => abort(site, primary).await?,
+            Operation::Split => split(site, primary).await?,
         }
         site.pause(4_000).await;
     }
@@ -115,10 +115,10 @@ async fn drain(site: &Site, primary: usize) {
     }
 }
 
-async fn promote(site: &Site, primary: usize, chore: Chore) -> Checked {
+async fn promote(site: &Site, primary: usize, operation: Operation) -> Checked {
     let target = site.other_datacenter(primary);
     let command = Command { home: site.any_datacenter(), ..Command::new(target, false) };
-    if chore == Chore::Repeat {
+    if operation == Operation::Repeat {
         Command { steps_max: 1, ..command }.run(site).await?;
         site.pause(1_000).await;
     }

@@ -22,12 +22,12 @@ pub(crate) struct Plan {
     pub(super) has_faults: bool,
     /// The number of tasks before the operator shares the folder.
     pub(super) shares_after: usize,
-    pub(super) chores: Vec<Chore>,
+    pub(super) operations: Vec<Operation>,
 }
 
 /// A task of the operator.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Chore {
+pub(super) enum Operation {
     /// A planned promotion.
     Promote,
     /// The same, interrupted and repeated.
@@ -46,20 +46,21 @@ pub(super) enum Chore {
 
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
-        use Chore::{Abort, Disaster, Drain, Promote, Repeat, Restore, Split};
+        use Operation::{Abort, Disaster, Drain, Promote, Repeat, Restore, Split};
         let mut rng = Rng::stream(seed, "federation");
-        let (kinds, has_faults): (&[Chore], _) = match rng.below(8) {
+        let (kinds, has_faults): (&[Operation], _) = match rng.below(8) {
             0 => (&[Promote, Promote, Repeat, Drain], false),
             1 | 2 => (&[Promote, Promote, Repeat, Drain, Restore], true),
             3 => (&[Disaster], rng.chance(1, 2)),
             _ => (&[Promote, Repeat, Drain, Restore, Disaster, Abort, Split], rng.chance(2, 3)),
         };
-        let mut chores: Vec<_> = (0..1 + rng.below(4)).map(|_| *pick(&mut rng, kinds)).collect();
+        let mut operations: Vec<_> =
+            (0..1 + rng.below(4)).map(|_| *pick(&mut rng, kinds)).collect();
         let has_acl = rng.chance(2, 3);
         // The first promotion then finds no record.
         let shares_after = usize::from(rng.chance(1, 4));
-        if shares_after == chores.len() {
-            chores.push(*pick(&mut rng, kinds));
+        if shares_after == operations.len() {
+            operations.push(*pick(&mut rng, kinds));
         }
         Self {
             seed,
@@ -68,14 +69,16 @@ impl Plan {
             has_acl,
             has_faults,
             shares_after,
-            chores,
+            operations,
         }
     }
 
     /// Whether nothing fails in the whole run.
     pub(super) fn is_calm(&self) -> bool {
-        let is_calm = |it: &Chore| matches!(it, Chore::Promote | Chore::Repeat | Chore::Drain);
-        !self.has_faults && self.chores.iter().all(is_calm)
+        let is_calm = |it: &Operation| {
+            matches!(it, Operation::Promote | Operation::Repeat | Operation::Drain)
+        };
+        !self.has_faults && self.operations.iter().all(is_calm)
     }
 
     /// The numbers of all servers.

@@ -28,7 +28,7 @@ pub(super) struct Site {
     pub(super) history: RefCell<History>,
     /// Whether each datacenter has the shared folder, so that no promotion can lose it.
     pub(super) is_shared: Cell<bool>,
-    /// Whether the operator has done all chores.
+    /// Whether the operator has done all operations.
     pub(super) is_over: Cell<bool>,
     world: RefCell<Box<dyn World>>,
     now: Cell<SimTime>,

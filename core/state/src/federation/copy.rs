@@ -10,8 +10,8 @@ use minicbor::{Decode, Encode};
 use tribune_base::{bug, cbor};
 
 use super::{
-    Checkpoint, Content, Doubt, Epoch, Federation, Lost, LostId, MatchedDeletion, Name, Position,
-    Standing, Version, touch,
+    Checkpoint, Content, Epoch, Federation, Lost, LostId, MatchedDeletion, Name, Position,
+    PossibleLoss, Standing, Version, touch,
 };
 use crate::acl::{self, Body, RowKey};
 use crate::kv;
@@ -172,8 +172,8 @@ impl Writer {
         let Federation { position, versions, unconfirmed, .. } = tx.state.federation.get_mut();
         // A primary that has lost committed entries gives their numbers to other changes.
         if let Some((other, own)) = versions.remove_number(version.number) {
-            let doubt = Doubt { fork: version.number, at: Some(own.at), is_certain: true };
-            unconfirmed.insert(other, Some(doubt));
+            let loss = PossibleLoss { fork: version.number, at: Some(own.at), is_certain: true };
+            unconfirmed.insert(other, Some(loss));
             unconfirmed.remove(name);
         }
         versions.insert(name.clone(), *version);
@@ -183,23 +183,24 @@ impl Writer {
     /// Replaces a row by that of the primary. `None`: the primary knows nothing of it.
     fn replace(&mut self, tx: &mut Tx<'_>, name: &Name, update: Option<&Update>) {
         let (own, content) = (tx.state.global_row(name), update.and_then(|it| it.content.as_ref()));
-        let doubt = take_doubt(tx, name, update.filter(|_| own.is_none()));
-        let is_superseded =
-            |it: &Doubt| !it.is_certain && update.is_some_and(|new| it.fork < new.version.number);
+        let loss = confirm_row(tx, name, update.filter(|_| own.is_none()));
+        let is_superseded = |it: &PossibleLoss| {
+            !it.is_certain && update.is_some_and(|new| it.fork < new.version.number)
+        };
         // Each cluster creates these when it gets access control, and the primary may have none.
         if update.is_none() && matches!(&own, Some(Content::Acl(row)) if row.is_built_in()) {
             return;
         }
         let federation = tx.state.federation.get_mut();
         federation.forget_lost(name, content);
-        let doubt = doubt.filter(|it| !is_superseded(it));
+        let loss = loss.filter(|it| !is_superseded(it));
         if content.is_some() {
             federation.matched.remove(name);
-        } else if let Some(doubt) = doubt.filter(|_| own.is_none()) {
+        } else if let Some(loss) = loss.filter(|_| own.is_none()) {
             let epoch = federation.epoch().number;
-            federation.matched.insert(name.clone(), MatchedDeletion { doubt, epoch });
+            federation.matched.insert(name.clone(), MatchedDeletion { loss, epoch });
         }
-        if let Some(Doubt { fork, at, .. }) = doubt
+        if let Some(PossibleLoss { fork, at, .. }) = loss
             && (!Content::is_equivalent(own.as_ref(), content) || bug!(F11))
             && ![own.as_ref(), content].into_iter().flatten().any(|it| has_expired(it, tx))
         {
@@ -253,11 +254,11 @@ impl Writer {
     }
 }
 
-/// Confirms a row, and returns why it was in doubt. `missing` is the primary's change, if there is no such row here.
-fn take_doubt(tx: &mut Tx<'_>, name: &Name, missing: Option<&Update>) -> Option<Doubt> {
+/// Confirms a row, and returns why it was possibly lost. `missing` is the primary's change, if there is no such row here.
+fn confirm_row(tx: &mut Tx<'_>, name: &Name, missing: Option<&Update>) -> Option<PossibleLoss> {
     let federation = tx.state.federation.get_mut();
-    if let Some(doubt) = federation.unconfirmed.remove(name) {
-        return doubt;
+    if let Some(loss) = federation.unconfirmed.remove(name) {
+        return loss;
     }
     // The deletion has no version: it was made before the record, or many others have followed.
     let known = federation.position.known;
@@ -266,7 +267,7 @@ fn take_doubt(tx: &mut Tx<'_>, name: &Name, missing: Option<&Update>) -> Option<
     let has_had = has_had_kind && missing.is_some_and(|it| it.version.created <= known);
     // A row that is listed was removed by the comparison with an earlier primary.
     let is_deleted = has_had && federation.version(name).is_none() && !federation.has_lost(name);
-    is_deleted.then_some(Doubt { fork: known, at: None, is_certain: true })
+    is_deleted.then_some(PossibleLoss { fork: known, at: None, is_certain: true })
 }
 
 /// The primary sends all keys of a folder after the folder itself. Keys that it lacks are those of this datacenter.
@@ -280,7 +281,7 @@ fn share(tx: &mut Tx<'_>, folder: &str) {
         } else if !federation.unconfirmed.contains_key(&name) {
             federation
                 .unconfirmed
-                .insert(name, Some(Doubt { fork: 0, at: None, is_certain: true }));
+                .insert(name, Some(PossibleLoss { fork: 0, at: None, is_certain: true }));
         }
     }
 }

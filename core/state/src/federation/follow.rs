@@ -1,6 +1,6 @@
 //! How a datacenter takes over a higher epoch, and which of its rows may then be changes that the primary lacks.
 //!
-//! | It has | A row is in doubt |
+//! | It has | A row is possibly lost |
 //! | --- | --- |
 //! | an epoch in common with the lineage | if its number is beyond the fork |
 //! | none, and was the primary before a forced epoch | if it has changed after the index that the new primary had copied |
@@ -16,7 +16,9 @@ use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
-use super::{Checkpoint, Cluster, Configured, Doubt, Federation, Lineage, Name, Position, touch};
+use super::{
+    Checkpoint, Cluster, Configured, Federation, Lineage, Name, Position, PossibleLoss, touch,
+};
 use crate::acl::Row;
 use crate::outcome::Reply;
 use crate::shared::Shared;
@@ -34,7 +36,7 @@ pub(super) fn follow(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage
         None => join(tx, configured, lineage),
     }
     let federation = tx.state.federation.get_mut();
-    federation.doubt_matched_deletions(lineage);
+    federation.recheck_matched_deletions(lineage);
     federation.position.lineage = lineage.clone();
     touch(tx);
     Reply::Done
@@ -57,11 +59,11 @@ impl Federation {
     }
 
     /// Compares the deletions again that have matched a primary whose epoch the next lineage lacks.
-    fn doubt_matched_deletions(&mut self, next: &Lineage) {
+    fn recheck_matched_deletions(&mut self, next: &Lineage) {
         let common = self.position.lineage.epochs().iter().zip(next.epochs());
         let common = common.take_while(|(a, b)| a == b).last().map_or(0, |it| it.0.number);
         let due = self.matched.iter().filter(|it| common < it.1.epoch);
-        let due: Vec<_> = due.map(|(name, it)| (name.clone(), it.doubt)).collect();
+        let due: Vec<_> = due.map(|(name, it)| (name.clone(), it.loss)).collect();
         if due.is_empty() || bug!(F18) {
             return;
         }
@@ -69,18 +71,19 @@ impl Federation {
         let known = self.position.known;
         self.compare_all(|_| None);
         self.position.known = known;
-        for (name, doubt) in due {
+        for (name, loss) in due {
             self.matched.remove(&name);
-            self.unconfirmed.insert(name, Some(doubt));
+            self.unconfirmed.insert(name, Some(loss));
         }
     }
 
-    /// Begins to copy all rows again. `fork_of` says for the number of a row whether it is in doubt, and with which fork.
+    /// Begins to copy all rows again. `fork_of` says for the number of a row whether it is possibly lost, and with which fork.
     pub(super) fn compare_all(&mut self, fork_of: impl Fn(u64) -> Option<u64>) {
         for (name, version) in mem::take(&mut self.versions).after(0) {
             let at = Some(version.at);
-            let doubt = fork_of(version.number).map(|fork| Doubt { fork, at, is_certain: true });
-            self.unconfirmed.insert(name.clone(), doubt);
+            let loss =
+                fork_of(version.number).map(|fork| PossibleLoss { fork, at, is_certain: true });
+            self.unconfirmed.insert(name.clone(), loss);
         }
         let position = &mut self.position;
         (position.cursor, position.complete, position.known, position.pruned) = (0, 0, 0, 0);
@@ -103,15 +106,15 @@ fn join(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage) {
     let origin = Origin::of(&checkpoint, &own, lineage);
     let mut unconfirmed = Tree::default();
     for row in state.global_acl_rows() {
-        unconfirmed.insert(Name::Acl(row.key()), origin.doubt(state, row));
+        unconfirmed.insert(Name::Acl(row.key()), origin.loss(state, row));
     }
     let (inherited, fork) = (first.map_or(0, |it| it.fork), lineage.epochs()[0].fork);
     let new = || Shared::new(Federation::new(Position::new(own, lineage.clone(), tx.stamp)));
     let federation = tx.state.federation.0.get_or_insert_with(new);
     federation.compare_all(|number| (inherited < number).then_some(fork));
-    for (name, doubt) in unconfirmed.iter() {
+    for (name, loss) in unconfirmed.iter() {
         if federation.unconfirmed.get(name).is_none_or(Option::is_none) {
-            federation.unconfirmed.insert(name.clone(), *doubt);
+            federation.unconfirmed.insert(name.clone(), *loss);
         }
     }
     if let Origin::Primary { fork, .. } | Origin::Ahead { fork } = origin {
@@ -151,15 +154,15 @@ impl Origin {
         if is_named { Self::Behind } else { Self::Foreign }
     }
 
-    fn doubt(self, state: &Snapshot, row: &Row) -> Option<Doubt> {
+    fn loss(self, state: &Snapshot, row: &Row) -> Option<PossibleLoss> {
         let at = state.all().time_of(row.modify);
         match self {
             Self::Primary { fork, copied } if copied < row.modify => {
-                Some(Doubt { fork, at, is_certain: true })
+                Some(PossibleLoss { fork, at, is_certain: true })
             }
-            Self::Ahead { fork } => Some(Doubt { fork, at, is_certain: false }),
+            Self::Ahead { fork } => Some(PossibleLoss { fork, at, is_certain: false }),
             Self::Foreign if !row.is_built_in() || row.create != row.modify => {
-                Some(Doubt { fork: 0, at, is_certain: true })
+                Some(PossibleLoss { fork: 0, at, is_certain: true })
             }
             Self::Behind | Self::Primary { .. } | Self::Foreign => None,
         }

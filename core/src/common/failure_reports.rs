@@ -9,7 +9,7 @@ use tribune_gossip::{Member, Status};
 
 /// Decides which reports of failures the agent believes. An agent that has lost the network finds all members failed.
 #[derive(Debug, Default)]
-pub(crate) struct Hearing {
+pub(crate) struct FailureReports {
     /// The members that were declared failed since the last packet that counts.
     doubted: BTreeSet<Arc<str>>,
     last_packet: Option<Instant>,
@@ -17,7 +17,7 @@ pub(crate) struct Hearing {
     believes_at: Instant,
 }
 
-impl Hearing {
+impl FailureReports {
     pub(crate) fn on_member(&mut self, member: &Member) {
         if member.status == Status::Failed && !bug!(V13) {
             self.doubted.insert(Arc::clone(&member.name));

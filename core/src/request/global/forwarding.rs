@@ -51,7 +51,7 @@ pub(in crate::request) enum Next {
 
 /// A global write between two calls.
 #[derive(Debug)]
-pub(in crate::request) struct Passage<'a> {
+pub(in crate::request) struct Forwarding<'a> {
     pub(in crate::request) request: Request<'a>,
     pub(in crate::request) view: &'a View,
     pub(in crate::request) now: Instant,
@@ -72,7 +72,7 @@ impl Wait {
     }
 }
 
-impl Passage<'_> {
+impl Forwarding<'_> {
     /// Whether a result is for [`on_reply`](Self::on_reply).
     pub(in crate::request) fn is_needed(attempt: &Attempt, result: &Result<Reply, Error>) -> bool {
         attempt.phase.is_some()

@@ -12,9 +12,9 @@ pub enum NotText {
         "line {0} is not valid UTF-8: convert the file with `iconv -f <its encoding> -t UTF-8`"
     )]
     OtherEncoding(usize),
-    /// The file has no byte order mark, and this line has a zero byte.
+    /// This line has a zero character.
     #[error(
-        "line {0} is UTF-16 or binary: convert the file with `iconv -f <its encoding> -t UTF-8`"
+        "line {0} is UTF-16, UTF-32 or binary: convert the file with `iconv -f <its encoding> -t UTF-8`"
     )]
     ZeroByte(usize),
     /// This line does not have the encoding that the byte order mark names.
@@ -30,11 +30,11 @@ pub enum NotText {
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let line = |text: &[u8], at: usize| text[..at].split(|it| *it == b'\n').count();
     let is_marked = Encoding::for_bom(bytes).is_some();
-    // Without this check, ASCII in UTF-16 would pass as UTF-8.
-    if !is_marked && let Some(at) = bytes.iter().position(|it| *it == 0) {
-        return Err(NotText::ZeroByte(line(bytes, at)));
-    }
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // Without this check, ASCII in UTF-16 would pass as UTF-8, and UTF-32 as UTF-16.
+    if let Some(at) = text.find('\0') {
+        return Err(NotText::ZeroByte(line(text.as_bytes(), at)));
+    }
     if !is_malformed {
         return Ok(text);
     }
@@ -124,12 +124,15 @@ fn each_marked_encoding_gives_the_same_text() {
 
 #[test]
 fn no_encoding_is_guessed_and_an_error_names_the_line() {
-    let cases: [(&[u8], _); 9] = [
+    let cases: [(&[u8], _); 12] = [
         (b"caf\xc3\xa9\nb\0", NotText::ZeroByte(2)),
         (b"a\nb\xe9", NotText::OtherEncoding(2)),
         (b"\xef\xbf\xbd\n\n\xd6\xf7\xbf\xe2", NotText::OtherEncoding(3)),
         (b"a\0=\0b\0", NotText::ZeroByte(1)),
         (b"\0a\0=\0\xe9", NotText::ZeroByte(1)),
+        (b"\xff\xfe\0\0a\0\0\0", NotText::ZeroByte(1)),
+        (b"\0\0\xfe\xff\0\0\0a", NotText::ZeroByte(1)),
+        (b"\xef\xbb\xbfa\n\0", NotText::ZeroByte(2)),
         (b"\xef\xbb\xbf\n\xe9", NotText::Damaged(2, "UTF-8")),
         (b"\xff\xfea\0b", NotText::Damaged(1, "UTF-16LE")),
         (b"\xff\xfe\n\0\x00\xd8a\0", NotText::Damaged(2, "UTF-16LE")),

@@ -1,5 +1,6 @@
 //! `tribune datacenter`: the primary datacenter, and the data that all datacenters share.
 
+mod folder;
 mod list;
 mod lost;
 mod promote;

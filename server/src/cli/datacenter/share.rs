@@ -1,17 +1,15 @@
 //! `tribune datacenter share` and `drain`: changes of the record, which the primary makes for all datacenters.
 
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
 use hyper::Method;
-use serde::Deserialize;
-use tribune_api::diagnosis;
 use tribune_api::federation::{Report, Status};
 
-use super::survey::{Survey, own, primary, reason};
+use super::folder::Folder;
+use super::survey::{Survey, own, primary};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -44,22 +42,6 @@ pub(crate) struct Drain {
     name: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Row {
-    key: String,
-    #[serde(flatten)]
-    content: Content,
-}
-
-#[derive(Deserialize, PartialEq)]
-#[serde(rename_all = "PascalCase")]
-struct Content {
-    value: Option<String>,
-    flags: u64,
-    session: Option<String>,
-}
-
 impl Share {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let folder = &self.folder;
@@ -67,6 +49,11 @@ impl Share {
             return Err(Failure::new(format!(
                 "Error! A folder ends with a slash, such as {folder}/"
             )));
+        }
+        if folder.starts_with('/') && !self.undo {
+            return Err(Failure::new(
+                "Error! A key does not begin with a slash. Name each folder to share, such as config/",
+            ));
         }
         let mut survey = Survey::for_changing(&self.target, terminal)?;
         let reports = survey.ask()?;
@@ -76,61 +63,21 @@ impl Share {
             terminal.note(format!("Warning: {folder} is not shared, so nothing was changed"));
             return Ok(());
         }
-        if !self.undo && !self.force && !is_shared(own) {
-            self.check(&survey, own, &reports)?;
+        if !self.undo && !is_shared(own) {
+            let folder = Folder { survey: &survey, name: folder };
+            if self.force {
+                for lock in folder.locks(own, &reports) {
+                    terminal.note(format!("Warning: this ends the lock {lock}"));
+                }
+            } else {
+                folder.check(own, &reports).map_err(|it| format!("Error! {it}"))?;
+            }
         }
         let path = format!("/v1/federation/folder/{folder}");
         let reached = change(&mut survey, &reports, &path, self.undo, is_shared, terminal)?;
         let state = if self.undo { "no longer shared in" } else { "shared by" };
         terminal.item(format!("Success! {folder} is {state} {reached}"));
         Ok(())
-    }
-
-    /// Fails if the keys of the primary would replace others.
-    fn check(&self, survey: &Survey, own: &Status, reports: &[Report]) -> Result<(), Failure> {
-        let primary = primary(own, reports);
-        let refuse = |problem: String| {
-            Failure::new(format!(
-                "Error! {problem}. With -force, the keys of {primary} replace those of the others, and `tribune datacenter lost` \
-                 lists the differences"
-            ))
-        };
-        let wanted =
-            self.keys(survey, primary).map_err(|it| Failure::new(format!("Error! {it}")))?;
-        for Report { datacenter, status } in reports.iter().filter(|it| it.datacenter != primary) {
-            match status {
-                Ok(status) if !status.is_related(own) => continue,
-                Ok(_) => {}
-                Err(error) => {
-                    return Err(refuse(format!("The keys of {datacenter} are unknown: {error}")));
-                }
-            }
-            let keys = self.keys(survey, datacenter).map_err(refuse)?;
-            let different = keys.iter().filter(|(key, content)| wanted.get(*key) != Some(content));
-            let different: Vec<_> = different.map(|it| format!("{:?}", it.0)).collect();
-            if !different.is_empty() {
-                let names = diagnosis::list(&different);
-                return Err(refuse(format!(
-                    "{datacenter} has keys that {primary} lacks or has otherwise: {names}"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    fn keys(&self, survey: &Survey, datacenter: &str) -> Result<BTreeMap<String, Content>, String> {
-        let unknown = |why| format!("The keys of {datacenter} are unknown: {why}");
-        let query = [("dc", datacenter), ("recurse", "")];
-        let reply = survey.client.get(&format!("/v1/kv/{}", self.folder), &query);
-        let reply = reply.map_err(|it| unknown(reason(it)))?;
-        if reply.is_filtered {
-            return Err(unknown("the token may not read all of them".to_owned()));
-        }
-        if reply.status == 404 {
-            return Ok(BTreeMap::new());
-        }
-        let rows: Vec<Row> = reply.json().map_err(|it| unknown(reason(it)))?;
-        Ok(rows.into_iter().map(|it| (it.key, it.content)).collect())
     }
 }
 

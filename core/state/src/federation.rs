@@ -1,7 +1,7 @@
 //! The record of a federation: which datacenter is the primary, and the versions of the global rows. It needs format 5.
 //!
-//! Global rows are tokens, policies, roles and global auth methods, the keys in shared folders, the list of those folders, and the standing of
-//! each datacenter. The primary writes them, and gives each change the next *number*. The other datacenters copy the rows
+//! Global rows are tokens, policies, roles and global auth methods, the keys in shared folders, the list of those folders, and the
+//! members with their standings. The primary writes them, and gives each change the next *number*. The other datacenters copy the rows
 //! in the order of these numbers, so one number says how far a copy is, whichever datacenter it came from.
 //!
 //! ```text
@@ -21,6 +21,7 @@
 //! | `fence.rs` | which commands write global rows, and their refusal outside of the primary |
 //! | `passing.rs` | which writes of clients go to the primary, and what their conditions mean there |
 //! | `primary.rs` | how a datacenter becomes the primary, and what it does then |
+//! | `members.rs` | the datacenters that take part, and their standings |
 //! | `follow.rs` | how a datacenter takes over a higher epoch |
 //! | `copy.rs` | the pages of changes, and how they are applied |
 //!
@@ -31,6 +32,7 @@ mod copy;
 mod fence;
 mod follow;
 mod lineage;
+mod members;
 mod passing;
 mod primary;
 mod row;
@@ -38,6 +40,7 @@ mod row;
 mod tests;
 mod versions;
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
@@ -49,8 +52,9 @@ use tribune_base::tree::Tree;
 pub use self::copy::{End, Page, Update};
 pub use self::fence::{ChangedKeys, Scope};
 pub use self::lineage::{Checkpoint, Cluster, Epoch, EpochId, Lineage};
+pub use self::members::{Member, Standing};
 pub(crate) use self::primary::apply_and_number;
-pub use self::row::{Content, Name, Standing};
+pub use self::row::{Content, Name};
 pub use self::versions::Version;
 use self::versions::Versions;
 use crate::format::Format;
@@ -78,7 +82,7 @@ pub enum Command {
     /// Leaves each datacenter its own copy of a shared folder.
     #[n(5)]
     Unshare(#[n(0)] String),
-    /// Sets the standing of the datacenter with this name.
+    /// Sets the standing of the datacenter with this name, unless it is retired.
     #[n(6)]
     SetStanding(#[n(0)] String, #[n(1)] Standing),
     /// Follows a lineage, if its epoch is higher.
@@ -93,6 +97,12 @@ pub enum Command {
     /// Changes nothing. Its receipt says that the write with its mark goes to the primary of this epoch.
     #[n(10)]
     PassOn(#[n(0)] EpochId),
+    /// Records what a datacenter says about itself, unless it is retired.
+    #[n(11)]
+    Register(#[n(0)] String, #[n(1)] Member),
+    /// Makes a retired datacenter active again.
+    #[n(12)]
+    Reinstate(#[n(0)] String),
 }
 
 /// What the configuration says about this datacenter.
@@ -214,6 +224,8 @@ pub(crate) enum Record {
     Lost(#[n(0)] Box<LostId>, #[n(1)] Box<Lost>),
     #[n(7)]
     Matched(#[n(0)] Name, #[n(1)] MatchedDeletion),
+    #[n(8)]
+    Member(#[n(0)] String, #[n(1)] Member),
 }
 
 /// `None`: there is no record.
@@ -226,6 +238,8 @@ pub struct Federation {
     position: Position,
     /// The shared folders. Each ends with a slash.
     folders: Vec<String>,
+    /// The datacenters that have registered, also the retired ones.
+    members: Tree<String, Member>,
     /// The datacenters that are not active.
     standings: Tree<String, Standing>,
     versions: Versions,
@@ -242,6 +256,7 @@ impl Federation {
         Self {
             position,
             folders: Vec::new(),
+            members: Tree::default(),
             standings: Tree::default(),
             versions: Versions::default(),
             unconfirmed: Tree::default(),
@@ -284,16 +299,6 @@ impl Federation {
         self.folders.iter().any(|it| key.starts_with(it.as_bytes()))
     }
 
-    /// The standing of a datacenter.
-    pub fn standing(&self, datacenter: &str) -> Standing {
-        self.standings.get(datacenter).copied().unwrap_or_default()
-    }
-
-    /// The datacenters that are not active.
-    pub fn standings(&self) -> impl Iterator<Item = (&str, Standing)> {
-        self.standings.iter().map(|(name, standing)| (&**name, *standing))
-    }
-
     /// The last change of a row. `None`: the row is unconfirmed, or was deleted long ago, or has never existed.
     pub fn version(&self, name: &Name) -> Option<Version> {
         self.versions.get(name)
@@ -301,7 +306,13 @@ impl Federation {
 
     /// The lost changes, by their names.
     pub fn lost(&self) -> impl Iterator<Item = (&LostId, &Lost)> {
-        self.lost.iter().map(|(id, lost)| (id, &**lost))
+        self.lost_after(None)
+    }
+
+    /// The lost changes after one, which need not be in the list any more.
+    pub fn lost_after(&self, id: Option<&LostId>) -> impl Iterator<Item = (&LostId, &Lost)> {
+        let start = id.cloned().map_or(Bound::Unbounded, Bound::Excluded);
+        self.lost.range((start, Bound::Unbounded)).map(|(id, lost)| (id, &**lost))
     }
 
     /// Whether a change of this row is lost.
@@ -365,9 +376,13 @@ impl table::Table for Table {
                 needs.write(Resource::Operator, "");
                 needs.all_below(Resource::Key, folder.as_bytes(), Access::Write);
             }
-            Command::Follow(..) | Command::Copy(_) | Command::Discard(_) | Command::PassOn(_) => {
-                needs.management();
-            }
+            // A member reads all global rows.
+            Command::Register(..)
+            | Command::Reinstate(_)
+            | Command::Follow(..)
+            | Command::Copy(_)
+            | Command::Discard(_)
+            | Command::PassOn(_) => needs.management(),
         }
     }
 
@@ -382,7 +397,9 @@ impl table::Table for Table {
             Command::TakeOver(configured, number) => primary::take_over(tx, configured, *number),
             Command::Share(folder) => primary::share(tx, folder),
             Command::Unshare(folder) => primary::unshare(tx, folder),
-            Command::SetStanding(name, standing) => primary::set_standing(tx, name, *standing),
+            Command::SetStanding(name, standing) => members::set_standing(tx, name, *standing),
+            Command::Register(name, member) => members::register(tx, name, member),
+            Command::Reinstate(name) => members::reinstate(tx, name),
             Command::Follow(configured, lineage) => Ok(follow::follow(tx, configured, lineage)),
             Command::Copy(page) => Ok(copy::apply(tx, page)),
             Command::PassOn(epoch) => Ok(Reply::PassedOn(*epoch)),
@@ -405,6 +422,9 @@ impl table::Table for Table {
         out(Record::Position(federation.position.clone().into()));
         for folder in &federation.folders {
             out(Record::Folder(folder.clone()));
+        }
+        for (name, member) in federation.members.iter() {
+            out(Record::Member(name.clone(), member.clone()));
         }
         for (name, standing) in federation.standings.iter() {
             out(Record::Standing(name.clone(), *standing));
@@ -434,6 +454,7 @@ impl table::Table for Table {
         let is_new = match record {
             Record::Position(_) => false,
             Record::Folder(folder) => federation.add_folder(&folder),
+            Record::Member(name, it) => federation.members.insert(name, it).is_none(),
             Record::Standing(name, it) => federation.standings.insert(name, it).is_none(),
             Record::Version(name, version) => {
                 let is_next = federation.versions.newest() < version.number;

@@ -190,7 +190,7 @@ pub(super) async fn lost_changes(site: &Site, datacenter: usize) -> Option<Vec<L
     let answer = site.get(site.server_in(datacenter), "/v1/federation/lost").await;
     let answer = answer.filter(|it| it.status == 200)?;
     let list: LostChanges = serde_json::from_slice(&answer.body).expect("the list is JSON");
-    assert_eq!(list.total, list.changes.len(), "one answer has all lost changes of a run");
+    assert!(!list.has_more, "one answer has all lost changes of a run");
     Some(list.changes)
 }
 

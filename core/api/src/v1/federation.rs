@@ -13,7 +13,7 @@ mod write;
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
-use tribune_state::federation::{self, Cluster, Command, Configured, Standing};
+use tribune_state::federation::{self, Cluster, Command, Configured, LostId, Standing};
 use tribune_state::{Entry, Reader, Topic};
 
 pub use self::copy::{ANY_OPEN, PageAnswer, PageRequest, is_trusted, relatives};
@@ -50,11 +50,14 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Delete.at("/v1/federation/drain/", |ask| {
         ask.commit(Command::SetStanding(datacenter(ask)?, Standing::Active))
     }),
+    Put.at("/v1/federation/retire/", |ask| {
+        change(ask, Command::SetStanding(datacenter(ask)?, Standing::Retired))
+    }),
+    Delete.at("/v1/federation/retire/", |ask| ask.commit(Command::Reinstate(datacenter(ask)?))),
+    Put.at("/v1/federation/member/", lost::write_member)
+        .with(Properties { body: BodyFormat::Other, ..Properties::DEFAULT }),
     Get.at("/v1/federation/drained", |ask| ask.read(Query::Drained)).with(Properties::DEFAULT),
-    Get.at("/v1/federation/lost", |ask| {
-        ask.read(Query::Lost { skip: ask.number("skip")?.unwrap_or(0) })
-    })
-    .with(Properties::DEFAULT),
+    Get.at("/v1/federation/lost", lost::list).with(Properties::DEFAULT),
     Delete.at("/v1/federation/lost/", lost::discard).with(Properties::DEFAULT),
     Put.at("/v1/federation/acl-row", lost::write_acl_row)
         .with(Properties { body: BodyFormat::Other, ..Properties::DEFAULT }),
@@ -76,11 +79,8 @@ pub enum Query {
     Drained,
     /// Whether keys with this prefix are shared.
     Sharing(String),
-    /// The lost changes.
-    Lost {
-        /// How many to leave out at the beginning.
-        skip: u64,
-    },
+    /// The lost changes, or those after this one.
+    Lost(Option<Box<LostId>>),
     /// The next changes, for the leader of another datacenter.
     Page(Box<PageRequest>),
 }
@@ -98,7 +98,7 @@ impl Evaluate for Query {
             // A deployment asks with a token for its keys, which may be only some below the prefix.
             Self::Sharing(_) => {}
             // These have keys of all folders, and the hashes of tokens.
-            Self::Lost { .. } | Self::Page(_) => needs.management(),
+            Self::Lost(_) | Self::Page(_) => needs.management(),
         }
     }
 
@@ -110,7 +110,7 @@ impl Evaluate for Query {
             Self::Sharing(prefix) => {
                 serde_json::to_vec(&FolderStatus::of(prefix, state, cx.context))
             }
-            Self::Lost { skip } => serde_json::to_vec(&LostChanges::of(state, *skip)),
+            Self::Lost(after) => serde_json::to_vec(&LostChanges::of(state, after.as_deref())),
             Self::Page(request) => return request.answer(state, cx.context),
         };
         Ok(Answer::new(Content::Json, json.expect("all names are texts").into()))
@@ -119,7 +119,7 @@ impl Evaluate for Query {
     fn waits(&self, rows: Reader<'_>, known: Index) -> bool {
         match self {
             Self::Page(request) => request.waits(rows.snapshot()),
-            Self::Status { .. } | Self::Drained | Self::Sharing(_) | Self::Lost { .. } => {
+            Self::Status { .. } | Self::Drained | Self::Sharing(_) | Self::Lost(_) => {
                 self.version(rows.snapshot()) <= known
             }
         }

@@ -89,7 +89,11 @@ pub(super) fn of(entry: &Entry, role: Role) -> Vec<Object> {
             ) => {
                 all.push(Object::row(&[b"folder", it.as_bytes()]));
             }
-            Command::Federation(federation::Command::SetStanding(it, _)) => {
+            Command::Federation(
+                federation::Command::SetStanding(it, _)
+                | federation::Command::Register(it, _)
+                | federation::Command::Reinstate(it),
+            ) => {
                 all.push(Object::row(&[b"datacenter", it.as_bytes()]));
             }
             Command::Restore(restore::Command::Commit { .. }) => all.push(Object::prefix(&[])),

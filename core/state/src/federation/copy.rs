@@ -231,6 +231,10 @@ impl Writer {
             (Name::Datacenter(name), _) => {
                 tx.state.federation.get_mut().set_standing(name, Standing::Active);
             }
+            (Name::Member(name), Some(Content::Member(member))) => {
+                tx.state.federation.get_mut().members.insert(name.clone(), member.clone());
+            }
+            (Name::Member(name), _) => _ = tx.state.federation.get_mut().members.remove(name),
             (Name::Folder(folder), Some(_)) => share(tx, folder),
             (Name::Folder(folder), None) => tx.state.federation.get_mut().remove_folder(folder),
             (Name::Key(key), Some(Content::Key(value, flags))) => {

@@ -41,7 +41,11 @@ impl Snapshot {
         if let Command::Federation(command) = command {
             let changes_row = matches!(
                 command,
-                OfRecord::Share(_) | OfRecord::Unshare(_) | OfRecord::SetStanding(..)
+                OfRecord::Share(_)
+                    | OfRecord::Unshare(_)
+                    | OfRecord::SetStanding(..)
+                    | OfRecord::Register(..)
+                    | OfRecord::Reinstate(_)
             );
             return changes_row.then_some(Scope::Global);
         }

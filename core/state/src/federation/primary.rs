@@ -7,8 +7,8 @@ use tribune_base::id::Index;
 use super::fence::not_primary;
 use super::follow::{own_cluster, unnumbered_checkpoint};
 use super::{
-    Checkpoint, Cluster, Configured, Epoch, Federation, Lineage, Name, Position, Standing, Version,
-    copy, touch,
+    Checkpoint, Cluster, Configured, Epoch, Federation, Lineage, Name, Position, Version, copy,
+    touch,
 };
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::shared::Shared;
@@ -50,7 +50,7 @@ fn shared_keys(state: &Snapshot, change: &ChangedTopic, out: &mut Vec<Name>) {
 }
 
 /// Gives the present contents of these rows the next numbers.
-fn number(tx: &mut Tx<'_>, names: Vec<Name>) {
+pub(super) fn number(tx: &mut Tx<'_>, names: Vec<Name>) {
     if names.is_empty() {
         return;
     }
@@ -119,6 +119,7 @@ pub(super) fn hand_over(tx: &mut Tx<'_>, to: &Cluster, number: u64) -> Outcome {
     if to.datacenter == own.datacenter {
         return Err(Refusal::new(format!("{} is the primary datacenter already", own.datacenter)));
     }
+    federation.check_not_retired(&to.datacenter)?;
     let fork = federation.position.complete.saturating_sub(bug!(F02).into());
     let epoch = Epoch { number, primary: to.clone(), fork, began: tx.stamp, forced_at: None };
     tx.state.federation.get_mut().position.lineage.push(epoch);
@@ -232,21 +233,13 @@ pub(super) fn unshare(tx: &mut Tx<'_>, folder: &str) -> Outcome {
     Ok(Reply::Done)
 }
 
-pub(super) fn set_standing(tx: &mut Tx<'_>, datacenter: &str, standing: Standing) -> Outcome {
-    if require_primary(tx.state)?.standing(datacenter) != standing {
-        tx.state.federation.get_mut().set_standing(datacenter, standing);
-        number(tx, vec![Name::Datacenter(datacenter.to_owned())]);
-    }
-    Ok(Reply::Done)
-}
-
 fn require_record(state: &Snapshot) -> Result<&Federation, Refusal> {
     state
         .federation()
         .ok_or_else(|| Refusal::new("This datacenter has no record of its federation"))
 }
 
-fn require_primary(state: &Snapshot) -> Result<&Federation, Refusal> {
+pub(super) fn require_primary(state: &Snapshot) -> Result<&Federation, Refusal> {
     let federation = require_record(state)?;
     federation.check_primary().map(|()| federation)
 }

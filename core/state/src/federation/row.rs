@@ -4,7 +4,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::cbor;
 
-use super::Federation;
+use super::{Federation, Member, Standing};
 use crate::acl::{self, RowKey, Token};
 use crate::table::Snapshot;
 
@@ -24,6 +24,9 @@ pub enum Name {
     /// A key in such a folder.
     #[n(4)]
     Key(#[cbor(n(0), with = "cbor::bytes")] Bytes),
+    /// The registration of a datacenter.
+    #[n(5)]
+    Member(#[n(0)] String),
 }
 
 /// The content of a global row. Each variant belongs to that of [`Name`].
@@ -42,19 +45,9 @@ pub enum Content {
     /// The value and the flags of a key.
     #[n(4)]
     Key(#[cbor(n(0), with = "cbor::bytes")] Bytes, #[n(1)] u64),
-}
-
-/// Whether a datacenter takes the traffic of the others.
-#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
-#[cbor(index_only)]
-pub enum Standing {
-    /// It does.
-    #[default]
-    #[n(0)]
-    Active,
-    /// It is only the last resort of a failover, and its own queries prefer their targets.
-    #[n(1)]
-    Draining,
+    /// The datacenter takes part.
+    #[n(5)]
+    Member(#[n(0)] Member),
 }
 
 impl Content {
@@ -82,6 +75,9 @@ impl Snapshot {
             }
             Name::Folder(name) => {
                 self.federation()?.folders.contains(name).then_some(Content::Folder)
+            }
+            Name::Member(name) => {
+                self.federation()?.members.get(name).cloned().map(Content::Member)
             }
             Name::Key(key) => {
                 let row = self.all().kv_get(key).1?;
@@ -128,12 +124,5 @@ impl Federation {
                 self.unconfirmed.remove(&name);
             }
         }
-    }
-
-    pub(super) fn set_standing(&mut self, datacenter: &str, standing: Standing) {
-        match standing {
-            Standing::Active => self.standings.remove(datacenter),
-            Standing::Draining => self.standings.insert(datacenter.to_owned(), standing),
-        };
     }
 }

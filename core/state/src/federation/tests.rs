@@ -131,7 +131,7 @@ impl Datacenter {
         for (id, lost) in self.record().lost() {
             let name = match &id.name {
                 Name::Acl((_, id)) => id.0.to_string(),
-                Name::Datacenter(name) | Name::Folder(name) => name.clone(),
+                Name::Datacenter(name) | Name::Folder(name) | Name::Member(name) => name.clone(),
                 Name::Key(key) => text(key),
             };
             all.push(match &lost.content {

@@ -92,10 +92,14 @@ fn each_endpoint_needs_exactly_its_permissions() {
 }
 
 impl Case {
-    /// `ROLE` stands for the binary body that repeats the creation of a role.
+    /// `ROLE` stands for the binary body that repeats the creation of a role, and `MEMBER` for that of a member.
     fn body(&self) -> Bytes {
         let role = Row::new(Uuid(7), "", Body::Role(Grants::default()));
-        if self.body == "ROLE" { cbor::encode(&(role, false)) } else { self.body.into() }
+        match self.body {
+            "ROLE" => cbor::encode(&(role, false)),
+            "MEMBER" => cbor::encode(&tribune_state::federation::Member::default()),
+            text => text.into(),
+        }
     }
 
     fn check(&self) -> Result<(), String> {

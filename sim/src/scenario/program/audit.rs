@@ -105,14 +105,15 @@ impl<N: Net> Programs<N> {
     }
 
     async fn lost_changes(&self, reached: Option<&Reached>) -> Option<Vec<LostChange>> {
-        let (machine, mut changes) = (reached?.machine, Vec::new());
+        let (machine, mut changes) = (reached?.machine, Vec::<LostChange>::new());
         loop {
-            let path = format!("/v1/federation/lost?skip={}", changes.len());
+            let after = changes.last().map(|it| format!("?after={}", it.id)).unwrap_or_default();
+            let path = format!("/v1/federation/lost{after}");
             let page: LostChanges = serde_json::from_value(self.get(machine, &path).await?).ok()?;
-            if page.changes.is_empty() {
+            changes.extend(page.changes);
+            if !page.has_more {
                 return Some(changes);
             }
-            changes.extend(page.changes);
         }
     }
 

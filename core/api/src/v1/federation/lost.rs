@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use tribune_base::{bug, cbor, json};
 use tribune_state::Snapshot;
 use tribune_state::acl::{self, Body, Kind, Row};
-use tribune_state::federation::{Command, Content, Federation, Lost, LostId, Name};
+use tribune_state::federation::{Command, Content, Federation, Lost, LostId, Name, Standing};
 
+use super::{Query, datacenter};
 use crate::ask::Ask;
 use crate::plan::Plan;
 use crate::wire::error::Error;
@@ -16,11 +17,11 @@ use crate::wire::error::Error;
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LostChanges {
-    /// The number of all lost changes here.
-    pub total: usize,
+    /// Whether further changes follow the last one.
+    pub has_more: bool,
     /// False while this datacenter compares its rows with those of the primary, and may find more.
     pub is_complete: bool,
-    /// The first ones: revocations, and then each row after those that it depends on.
+    /// The next ones, those of access control first.
     pub changes: Vec<LostChange>,
 }
 
@@ -31,11 +32,11 @@ pub struct LostChange {
     /// For `DELETE /v1/federation/lost/:id`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// `token`, `policy`, `role`, `auth method`, `binding rule`, `datacenter`, `folder` or `key`.
+    /// `token`, `policy`, `role`, `auth method`, `binding rule`, `datacenter`, `folder`, `key` or `member`.
     pub kind: String,
     /// The id of a row of access control, or the name of another row.
     pub name: String,
-    /// The name or the description of a row of access control.
+    /// The name or the description of a row of access control, or the standing of a datacenter.
     pub label: String,
     /// Whether the row was deleted here.
     pub is_deletion: bool,
@@ -76,29 +77,29 @@ struct AclRow {
 }
 
 impl LostChanges {
-    pub(super) fn of(state: &Snapshot, skip: u64) -> Self {
+    pub(super) fn of(state: &Snapshot, after: Option<&LostId>) -> Self {
         let Some(federation) = state.federation() else {
             return Self { is_complete: true, ..Self::default() };
         };
-        let (total, is_complete) = (federation.lost_count(), federation.is_whole());
-        let revocations = federation.lost().filter(|it| is_revocation(state, &it.0.name));
-        let others = federation.lost().filter(|it| !is_revocation(state, &it.0.name));
-        let (mut changes, mut len) = (Vec::new(), 0);
-        for (id, lost) in revocations.chain(others).skip(skip.try_into().unwrap_or(usize::MAX)) {
-            if CHANGES_MAX <= changes.len() || LEN_MAX <= len {
+        let mut list = Self { is_complete: federation.is_whole(), ..Self::default() };
+        let mut len = 0;
+        for (id, lost) in federation.lost_after(after) {
+            list.has_more = CHANGES_MAX <= list.changes.len() || LEN_MAX <= len;
+            if list.has_more {
                 break;
             }
             let change = LostChange::of(state, federation, id, lost);
             len += change.repetition.body.len();
-            changes.push(change);
+            list.changes.push(change);
         }
-        Self { total, is_complete, changes }
+        list
     }
 }
 
-/// A lost change of a row that the primary has is a deletion, or has given it other rules or links.
-fn is_revocation(state: &Snapshot, name: &Name) -> bool {
+/// A lost change of a row of access control that the primary has is a deletion, or has given it other rules or links.
+fn is_revocation(state: &Snapshot, name: &Name, lost: &Lost) -> bool {
     matches!(name, Name::Acl(key) if state.all().acl_row(*key).is_some())
+        || lost.content == Some(Content::Datacenter(Standing::Retired))
 }
 
 impl LostChange {
@@ -112,7 +113,15 @@ impl LostChange {
                     row.map(|it| if it.name.is_empty() { &it.description } else { &it.name });
                 (key.0.name(), key.1.to_string(), label.cloned().unwrap_or_default())
             }
-            Name::Datacenter(name) => ("datacenter", name.clone(), String::new()),
+            Name::Datacenter(name) => {
+                let standing = match lost.content {
+                    Some(Content::Datacenter(Standing::Retired)) => "retired",
+                    Some(_) => "drained",
+                    None => "active",
+                };
+                ("datacenter", name.clone(), standing.to_owned())
+            }
+            Name::Member(name) => ("member", name.clone(), String::new()),
             Name::Folder(name) => ("folder", name.clone(), String::new()),
             Name::Key(key) => ("key", String::from_utf8_lossy(key).into_owned(), String::new()),
         };
@@ -122,7 +131,7 @@ impl LostChange {
             name,
             label,
             is_deletion: lost.content.is_none(),
-            is_revocation: is_revocation(state, &id.name),
+            is_revocation: is_revocation(state, &id.name, lost),
             is_contested: federation.version(&id.name).is_some_and(|it| lost.fork < it.number),
             at: lost.at.map(|it| it.0),
             repetition: Repetition::of(state, federation, &id.name, lost.content.as_ref()),
@@ -155,7 +164,14 @@ impl Repetition {
             |path: &str, name: &[u8]| format!("{path}{}", percent_encode(name, NON_ALPHANUMERIC));
         let path = match name {
             Name::Acl((kind, id)) => format!("/v1/acl/{}/{id}", kind.name().replace(' ', "-")),
+            Name::Datacenter(name)
+                if content == Some(&Content::Datacenter(Standing::Retired))
+                    || content.is_none() && federation.is_retired(name) =>
+            {
+                below("/v1/federation/retire/", name.as_bytes())
+            }
             Name::Datacenter(name) => below("/v1/federation/drain/", name.as_bytes()),
+            Name::Member(name) => below("/v1/federation/member/", name.as_bytes()),
             Name::Folder(name) => below("/v1/federation/folder/", name.as_bytes()),
             Name::Key(key) => below("/v1/kv/", key),
         };
@@ -169,6 +185,7 @@ impl Repetition {
             Some(Content::Key(value, flags)) => {
                 (query, body) = (format!("flags={flags}"), json::base64(value));
             }
+            Some(Content::Member(member)) => body = json::base64(&cbor::encode(member)),
             Some(Content::Datacenter(_) | Content::Folder) | None => {}
         }
         let method = if content.is_some() || bug!(F13) { "PUT" } else { "DELETE" }.to_owned();
@@ -196,9 +213,23 @@ fn without_dead_links(state: &Snapshot, federation: &Federation, row: &Row) -> R
     row
 }
 
+pub(super) fn list(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let after = ask.param("after").map(parse_id).transpose()?;
+    ask.read(Query::Lost(after))
+}
+
 pub(super) fn discard(ask: &Ask<'_>) -> Result<Plan, Error> {
-    let id = json::base64_url_decode(&ask.rest_text()).and_then(|it| cbor::decode(&it).ok());
-    ask.commit(Command::Discard(id.ok_or_else(|| Error::bad("Invalid ID of a lost change"))?))
+    ask.commit(Command::Discard(parse_id(&ask.rest_text())?))
+}
+
+fn parse_id(text: &str) -> Result<Box<LostId>, Error> {
+    let id = json::base64_url_decode(text).and_then(|it| cbor::decode(&it).ok());
+    id.ok_or_else(|| Error::bad("Invalid ID of a lost change"))
+}
+
+pub(super) fn write_member(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let member = cbor::decode(&ask.request.body).map_err(|_| Error::bad(NOT_LOST))?;
+    ask.commit(Command::Register(datacenter(ask)?, member))
 }
 
 pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -206,8 +237,7 @@ pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
         return Err(Error::NoAcl);
     }
     let body = cbor::decode::<AclRow>(&ask.request.body).ok().filter(|it| it.row.is_global());
-    let AclRow { row, exists, is_deletion } =
-        body.ok_or_else(|| Error::bad("The body is not that of a lost change"))?;
+    let AclRow { row, exists, is_deletion } = body.ok_or_else(|| Error::bad(NOT_LOST))?;
     // A sealed credential must not be combined with another issuer.
     let row = row.without_sealed();
     ask.commit(if is_deletion {
@@ -218,6 +248,8 @@ pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
         acl::Command::Create(row.into())
     })
 }
+
+const NOT_LOST: &str = "The body is not that of a lost change";
 
 /// An answer that has reached one of these limits gets no further change.
 const CHANGES_MAX: usize = 1_000;

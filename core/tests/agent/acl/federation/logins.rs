@@ -248,7 +248,7 @@ fn lost_changes_of_a_method_can_be_repeated() {
         assert_eq!(world.credential("n1").unwrap(), "a");
         let lost: LostChanges =
             serde_json::from_value(world.fetch("n1", "federation/lost")).unwrap();
-        assert_eq!(lost.total, count);
+        assert_eq!(lost.changes.len(), count);
         let it = &lost.changes[0].repetition;
         let sent = world.begin("n1", ROOT, Put, &it.path, &base64_decode(&it.body).unwrap());
         assert_response(&world.end(sent), 200, "true");

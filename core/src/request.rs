@@ -51,6 +51,7 @@ use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
+use tribune_state::federation::retired_text;
 use tribune_state::kv_history::Now;
 
 pub use self::access::Attempt;
@@ -204,8 +205,16 @@ impl<A: Answers> Arrival<'_, A> {
             return Step::Submit(Call::Confirm(None));
         }
         if !federation::is_trusted(from, *token, &view.snapshot, &view.context, view.wall(now)) {
-            let text = format!("acl.tokens.replication of {from} is not valid, or lacks acl:read");
+            let text = match view.snapshot.is_retired(from) {
+                true => retired_text(from),
+                false => {
+                    format!("acl.tokens.replication of {from} is not valid, or lacks acl:read")
+                }
+            };
             return Step::Done(Error::Denied(text).into());
+        }
+        if let Some(write) = request.registration(&view.snapshot) {
+            return Step::Submit(Call::Write(write));
         }
         let mut read = request.clone().read();
         if attempt.has_waited {

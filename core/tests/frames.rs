@@ -376,5 +376,6 @@ fn page_request() -> Request {
         epoch: Some(epoch),
         after: Some(6),
         wait: Duration::from_secs(5),
+        member: None,
     }))
 }

@@ -461,6 +461,8 @@ catalogue! {
     F16 "a global write counts as refused if its response comes before its copy" Planted;
     F17 "a global write fails if the primary has just handed over" Planted;
     F18 "a datacenter forgets a deletion beyond a fork if the next primary lacks the row too" Planted;
+    F19 "a retired datacenter is still trusted" Planted;
+    F20 "a datacenter does not register" Planted;
 
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;

@@ -52,7 +52,7 @@ use tribune_base::tree::Tree;
 pub use self::copy::{End, Page, Update};
 pub use self::fence::{ChangedKeys, Scope};
 pub use self::lineage::{Checkpoint, Cluster, Epoch, EpochId, Lineage};
-pub use self::members::{Member, Standing};
+pub use self::members::{Member, Standing, retired_text};
 pub(crate) use self::primary::apply_and_number;
 pub use self::row::{Content, Name};
 pub use self::versions::Version;

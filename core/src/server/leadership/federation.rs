@@ -4,6 +4,8 @@
 //! One request at a time waits at the primary for the next page. Beside it, the leader asks each datacenter that announces a
 //! higher epoch for its lineage. The announcement decides nothing, because any holder of the gossip key can make one.
 //!
+//! It also keeps the registration of its datacenter up to date.
+//!
 //! The state has all progress, so the next leader goes on where this one stops.
 
 use tribune_api::diagnosis::{Finding, Severity};
@@ -12,7 +14,7 @@ use tribune_api::http::Response;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_base::{bug, cbor};
-use tribune_state::federation::{Command, Epoch, Federation, Lineage};
+use tribune_state::federation::{Command, Epoch, Federation, Lineage, retired_text};
 use tribune_state::{Entry, Format, Snapshot, acl};
 
 use super::LeaderContext;
@@ -36,6 +38,8 @@ pub(super) struct FederationDuty {
     /// No request for a page is sent before this time, or before this entry is applied.
     retry_at: Option<Instant>,
     proposed: Index,
+    /// No registration is sent before this time. The next page or entry comes soon after it, so it needs no timer.
+    register_at: Option<Instant>,
     copy_failure: Failure,
     probe_failure: Failure,
     /// Since when related datacenters have announced different epochs.
@@ -60,6 +64,7 @@ impl FederationDuty {
         if self.copy.take_if(|it| it.1 != *federation.epoch()).is_some() {
             self.failures = 0;
         }
+        self.register(leader, federation);
         if federation.is_primary() {
             return self.copy_failure.update(leader.cx.now(), None);
         }
@@ -77,8 +82,33 @@ impl FederationDuty {
         let has_all = federation.is_whole() && self.failures == 0 && self.proposed != Index(0);
         let wait = (leader.cx.acl().token_ttl / 3).clamp(RETRY, WAIT_MAX);
         let wait = if has_all { wait } else { Duration::ZERO };
-        let pending = self.send(leader, source, Some(federation.position().cursor), wait);
-        self.copy = Some((pending, federation.epoch().clone()));
+        let request = request(leader, Some(federation.position().cursor), wait);
+        self.copy = Some((self.send(leader, source, request), federation.epoch().clone()));
+    }
+
+    /// Registers this datacenter, if its row differs. A secondary does so only while its copy works, which has the result.
+    fn register(&mut self, leader: &mut LeaderContext<'_>, federation: &Federation) {
+        let (now, own) = (leader.cx.now(), &federation.position().own.datacenter);
+        if leader.replica.applied() < self.proposed || self.register_at.is_some_and(|it| now < it) {
+            return;
+        }
+        let member = leader.replica.view().own_registration();
+        if federation.member(own) == Some(&member) || federation.is_retired(own) || bug!(F20) {
+            return;
+        }
+        let primary = &federation.epoch().primary.datacenter;
+        if federation.is_primary() {
+            // The next call tries again.
+            _ = self.propose(leader, Command::Register(own.clone(), member).into());
+        } else if primary != own
+            && federation.is_whole()
+            && self.failures == 0
+            && self.proposed != Index(0)
+        {
+            let request = request(leader, Some(federation.position().complete), Duration::ZERO);
+            self.send(leader, primary.clone(), PageRequest { member: Some(member), ..request });
+            self.register_at = Some(now + RETRY);
+        }
     }
 
     /// The datacenter to copy from. One that is to become the primary asks the previous one, and then the others in turn.
@@ -108,7 +138,8 @@ impl FederationDuty {
         };
         if self.probe.is_none() {
             let datacenter = higher[turn as usize].to_owned();
-            self.probe = Some(self.send(leader, datacenter, None, Duration::ZERO));
+            let request = request(leader, None, Duration::ZERO);
+            self.probe = Some(self.send(leader, datacenter, request));
         }
     }
 
@@ -116,14 +147,11 @@ impl FederationDuty {
         &mut self,
         leader: &mut LeaderContext<'_>,
         datacenter: String,
-        after: Option<u64>,
-        wait: Duration,
+        request: PageRequest,
     ) -> Pending {
         self.sent += 1;
-        let request =
-            PageRequest::new(leader.replica.view(), &leader.cx.config().context, after, wait);
         let origin = Origin::Federation { number: self.sent, term: leader.consensus.raft().term() };
-        let wait = if wait.is_zero() { leader.cx.config().hold_max } else { wait };
+        let wait = if request.wait.is_zero() { leader.cx.config().hold_max } else { request.wait };
         leader.cx.call_datacenter(&datacenter, Request::Page(request.into()), wait, origin);
         Pending { number: self.sent, datacenter }
     }
@@ -173,7 +201,7 @@ impl FederationDuty {
             let text: String = String::from_utf8_lossy(&response.body).chars().take(500).collect();
             return Err(format!("{source} does not answer: {}", text.trim_end()));
         };
-        let mut commands = Vec::new();
+        let mut commands = Vec::<tribune_state::Command>::new();
         if let Some(lineage) = &answer.lineage {
             check(leader, source, &answer, lineage)?;
             commands.push(
@@ -186,13 +214,17 @@ impl FederationDuty {
         if commands.is_empty() {
             return Err(format!("{source} has no complete copy of the global data"));
         }
+        self.propose(leader, commands.into())
+    }
+
+    fn propose(&mut self, leader: &mut LeaderContext<'_>, entry: Entry) -> Result<(), String> {
         if leader.usable_format() < Format::FIFTH {
             return Err("not all servers here run, and support the format 5".to_owned());
         }
         if leader.consensus.is_disk_full() {
             return Err("the disk of the leader is full".to_owned());
         }
-        self.proposed = leader.propose(Entry::from(commands)).map_err(|it| it.to_string())?;
+        self.proposed = leader.propose(entry).map_err(|it| it.to_string())?;
         Ok(())
     }
 
@@ -208,9 +240,17 @@ impl FederationDuty {
         if let Some(error) = failures.into_iter().find_map(|it| it.lasting(cx.now())) {
             let problem =
                 format!("{own} cannot copy the global data: {}.", error.trim_end_matches('.'));
-            let advice = "Until it can, deleted tokens keep working here. If the primary datacenter is lost, run \
-                          `tribune datacenter promote -force`.";
-            findings.push(Severity::Warning.finding("global_copy_failed", own, problem, advice));
+            let remedy = match error.contains(&retired_text(own)) {
+                true => format!(
+                    "Stop the servers of {own}, or run `tribune datacenter retire -undo {own}` in another datacenter"
+                ),
+                false => {
+                    "If the primary datacenter is lost, run `tribune datacenter promote -force`"
+                        .to_owned()
+                }
+            };
+            let advice = format!("Until it can, deleted tokens keep working here. {remedy}.");
+            findings.push(Severity::Warning.finding("global_copy_failed", own, problem, &advice));
         }
         if let Some(count) = state.federation().map(Federation::lost_count).filter(|it| *it != 0) {
             let problem = format!(
@@ -223,6 +263,10 @@ impl FederationDuty {
         }
         findings
     }
+}
+
+fn request(leader: &LeaderContext<'_>, after: Option<u64>, wait: Duration) -> PageRequest {
+    PageRequest::new(leader.replica.view(), &leader.cx.config().context, after, wait)
 }
 
 /// Checks that this datacenter may follow the lineage in an answer of `source`.
@@ -246,6 +290,12 @@ fn check(
             "{source} has the epoch {number} with the primary {}, and this datacenter the epoch {} with {}",
             primary.datacenter, own.number, own.primary.datacenter
         ));
+    }
+    let name = &primary.datacenter;
+    if state.is_retired(name)
+        && state.federation().is_some_and(|it| it.has_retired_primary_of(lineage))
+    {
+        return Err(format!("{source} names {name} as the primary, which is retired"));
     }
     let mut theirs = lineage.datacenters();
     theirs.extend(answer.is_open.then_some(ANY_OPEN));

@@ -5,15 +5,16 @@
 use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
+use tribune_base::bug;
 
 use super::primary::{number, require_primary};
-use super::{Federation, Name};
+use super::{Federation, Lineage, Name};
 use crate::outcome::{Outcome, Refusal, Reply};
-use crate::table::Tx;
+use crate::table::{Snapshot, Tx};
 use crate::trust::KeyId;
 
 /// What a datacenter has registered about itself.
-#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Member {
     /// The authorities that vouch for its servers. Empty: it does not run with `-secure`.
     #[n(0)]
@@ -34,6 +35,24 @@ pub enum Standing {
     /// The others neither call it, nor answer it, nor wait for it.
     #[n(2)]
     Retired,
+}
+
+impl Snapshot {
+    /// What this datacenter has to register about itself.
+    pub fn own_registration(&self) -> Member {
+        let keys = self.all().cluster_keys().filter(|it| it.is_secure);
+        Member { authorities: keys.map(|it| it.ids.iter().copied().collect()).unwrap_or_default() }
+    }
+
+    /// Whether this datacenter has a record, in which that one is retired.
+    pub fn is_retired(&self, datacenter: &str) -> bool {
+        self.federation().is_some_and(|it| it.is_retired(datacenter)) && !bug!(F19)
+    }
+}
+
+/// The text of each refusal because a datacenter is retired.
+pub fn retired_text(datacenter: &str) -> String {
+    format!("The datacenter {datacenter} is retired")
 }
 
 impl Federation {
@@ -60,9 +79,18 @@ impl Federation {
         self.standings.iter().map(|(name, standing)| (&**name, *standing))
     }
 
-    /// Whether an operator has retired a datacenter.
+    /// Whether an operator has retired a datacenter. A copy can learn of a new primary before it learns of its reinstatement.
     pub fn is_retired(&self, datacenter: &str) -> bool {
         self.standing(datacenter) == Standing::Retired
+            && self.epoch().primary.datacenter != datacenter
+    }
+
+    /// Whether the primary of a lineage is retired here, and has not been reinstated before its promotion.
+    pub fn has_retired_primary_of(&self, lineage: &Lineage) -> bool {
+        let name = &lineage.current().primary.datacenter;
+        let retirement = self.version(&Name::Datacenter(name.clone()));
+        let fork = self.position.lineage.fork_from(lineage).unwrap_or(0);
+        self.is_retired(name) && retirement.is_none_or(|it| fork <= it.number)
     }
 
     /// Checks that a datacenter may take part.
@@ -72,7 +100,7 @@ impl Federation {
     /// It is retired.
     pub fn check_not_retired(&self, datacenter: &str) -> Result<(), Refusal> {
         if self.is_retired(datacenter) {
-            return Err(Refusal::new(format!("The datacenter {datacenter} is retired")));
+            return Err(Refusal::new(retired_text(datacenter)));
         }
         Ok(())
     }

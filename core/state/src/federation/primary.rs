@@ -140,6 +140,7 @@ pub(super) fn take_over(tx: &mut Tx<'_>, configured: &Configured, epoch: u64) ->
         return Ok(Reply::Done);
     }
     check_higher(current, epoch)?;
+    federation.check_not_retired(&position.own.datacenter)?;
     let checkpoint = match &position.confirmed {
         _ if federation.is_primary() => {
             Checkpoint { cluster: position.own.clone(), index: tx.effects.at }

@@ -1,4 +1,5 @@
-//! The request with which a leader asks another datacenter for its lineage and its next changes. The answer is binary.
+//! The request with which a leader asks another datacenter for its lineage and its next changes, or registers with the primary.
+//! The answer is binary.
 //!
 //! The certificate of a server proves the name of its datacenter, but not that this has a share in the tokens here. So both
 //! sides check that they [trust](is_trusted) each other.
@@ -6,18 +7,18 @@
 use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::{Access, Resource};
+use tribune_acl::{Access, Caller, Resource};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor};
 use tribune_state::Snapshot;
 use tribune_state::acl::{AuthMethod, Body, Kind, Row};
-use tribune_state::federation::{self, Epoch, Lineage, Page};
+use tribune_state::federation::{self, Command, Epoch, Lineage, Member, Name, Page};
 
 use super::Query;
 use crate::evaluate::Answer;
-use crate::plan::{Context, Read};
+use crate::plan::{Context, Read, Write, WriteAnswer};
 use crate::v1::acl::AgentToken;
 use crate::v1::acl::secret::no_cluster_key;
 use crate::wire::error::Error;
@@ -42,6 +43,9 @@ pub struct PageRequest {
     /// How long the request may wait for a change.
     #[n(5)]
     pub wait: Duration,
+    /// What it wants to register about itself. Then it ignores the answer, and sees the result in its copy.
+    #[n(6)]
+    pub member: Option<Member>,
 }
 
 /// The answer.
@@ -79,8 +83,9 @@ pub fn relatives<'a>(state: &'a Snapshot, context: &'a Context) -> BTreeSet<&'a 
     names
 }
 
-/// Whether the servers of a datacenter may copy the global rows here, and may name another primary. It is or was the primary
-/// of this one, or its replication token may read the rows of access control here.
+/// Whether the servers of a datacenter may copy the global rows here, and may name another primary. It is not retired, and it
+/// is or was the primary of this one, or its own authority vouches for it, or its replication token may read the rows of
+/// access control here.
 pub fn is_trusted(
     datacenter: &str,
     token: Option<Digest>,
@@ -88,7 +93,13 @@ pub fn is_trusted(
     context: &Context,
     now: WallTime,
 ) -> bool {
-    if relatives(state, context).contains(datacenter) || bug!(F06) {
+    if state.is_retired(datacenter) {
+        return false;
+    }
+    let member = state.federation().and_then(|it| it.member(datacenter));
+    let is_proven = member.is_some_and(|it| !it.authorities.is_empty())
+        && state.all().cluster_keys().is_some_and(|it| it.is_secure);
+    if is_proven || relatives(state, context).contains(datacenter) || bug!(F06) {
         return true;
     }
     let Some(caller) = context.acl.caller(state, token, now) else { return false };
@@ -99,7 +110,26 @@ impl PageRequest {
     /// The request of the leader with this state.
     pub fn new(state: &Snapshot, context: &Context, after: Option<u64>, wait: Duration) -> Self {
         let epoch = state.federation().map(|it| it.epoch().clone());
-        Self { from: context.datacenter.clone(), token: own_token(context), epoch, after, wait }
+        let (from, token) = (context.datacenter.clone(), own_token(context));
+        Self { from, token, epoch, after, wait, member: None }
+    }
+
+    /// The write that registers the caller, if this is its primary, and that changes its row. The caller must have copied
+    /// the present row, so that a delayed request does not undo a later one.
+    pub fn registration(&self, state: &Snapshot) -> Option<Write> {
+        let (member, own) = (self.member.as_ref()?, state.federation()?);
+        let version = own.version(&Name::Member(self.from.clone()));
+        let is_due = own.is_primary()
+            && self.epoch.as_ref() == Some(own.epoch())
+            && self.from != own.position().own.datacenter
+            && version.is_none_or(|it| Some(it.number) <= self.after)
+            && own.member(&self.from) != Some(member);
+        is_due.then(|| Write {
+            entry: Command::Register(self.from.clone(), member.clone()).into(),
+            caller: Caller::UNRESTRICTED,
+            answer: WriteAnswer::Empty,
+            pretty: false,
+        })
     }
 
     /// The read that answers it.

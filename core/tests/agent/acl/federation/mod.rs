@@ -2,6 +2,7 @@
 
 mod exactly_once;
 mod logins;
+mod members;
 mod protocol;
 mod writes;
 

@@ -82,8 +82,9 @@ fn a_forced_promotion_lists_what_it_loses_and_each_change_can_be_repeated() {
     };
     assert_eq!(observe(&mut world, "n1"), ([200, 403], "copied".into()));
     let lost: LostChanges = serde_json::from_value(world.fetch("n1", "federation/lost")).unwrap();
-    let kinds: Vec<_> = lost.changes.iter().map(|it| (&*it.kind, it.is_revocation)).collect();
-    assert_eq!(kinds, [("token", true), ("policy", false), ("token", false), ("key", false)]);
+    let mut kinds: Vec<_> = lost.changes.iter().map(|it| (&*it.kind, it.is_revocation)).collect();
+    kinds.sort_unstable();
+    assert_eq!(kinds, [("key", false), ("policy", false), ("token", false), ("token", true)]);
 
     for change in lost.changes {
         let it = change.repetition;

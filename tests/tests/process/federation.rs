@@ -1,5 +1,7 @@
 //! Three secure datacenters whose primary moves.
 
+mod lost;
+
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -86,6 +86,20 @@ fn a_server_without_a_leader_follows_its_down_policy() {
 }
 
 #[test]
+fn a_query_with_failover_answers_without_a_quorum_unless_the_down_policy_denies() {
+    let mut world = cluster();
+    let query = r#"{"Name":"q","Service":{"Service":"web","Failover":{"NearestN":1}}}"#;
+    assert_eq!(world.send("n1", ROOT, super::Method::Post, "query", query).status, 200);
+    world.stop("n2");
+    world.stop("n3");
+    world.run(secs(30));
+    for (down_policy, want) in [(DownPolicy::ExtendCache, 200), (DownPolicy::Deny, 500)] {
+        world.configure("n1", Settings { down_policy, ..closed() });
+        assert_eq!(world.get("n1", ROOT, "query/q/execute").status, want, "{down_policy:?}");
+    }
+}
+
+#[test]
 fn without_servers_the_down_policy_decides_and_the_recovery_token_works() {
     let mut world = cluster();
     assert_eq!(world.get("c9", ROOT, "agent/self").status, 200);

@@ -552,6 +552,12 @@ impl Agent {
         let Self { cx, membership, role, .. } = self;
         let result = match (call, role.server_mut()) {
             (call, _) if !cx.admits(peer, call.route()) => Err(RpcError::Denied),
+            (rpc::Call::Keyring { .. }, _)
+                if let rpc::Role::OtherDatacenter(name) = &peer.role
+                    && cx.directory.retired().contains(&**name) =>
+            {
+                Err(RpcError::Denied)
+            }
             (rpc::Call::Keyring { pool, query }, _) => membership.keyring_operation(pool, query),
             (rpc::Call::Exchange { pool, from, payload }, _) => {
                 let reply = membership.on_exchange(cx, pool, from, payload);

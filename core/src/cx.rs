@@ -412,6 +412,11 @@ impl Cx {
             RpcError::Unsent | RpcError::NotLeader | RpcError::ShuttingDown | RpcError::Overloaded
         );
         match target {
+            Target::Datacenter(name)
+                if is_unreachable && self.directory.retired().contains(&**name) =>
+            {
+                Error::Retired(name.to_string())
+            }
             Target::Datacenter(name) if is_unreachable && 0 < self.directory.count(name) => {
                 Error::DatacenterUnreachable
             }

@@ -39,7 +39,7 @@ use tribune_api::acl::AgentToken;
 use tribune_api::endpoint::Route;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
-use tribune_api::federation::{self, PageRequest};
+use tribune_api::federation::PageRequest;
 use tribune_api::http::Request;
 use tribune_api::kv;
 use tribune_api::login::Login;
@@ -51,7 +51,6 @@ use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::federation::retired_text;
 use tribune_state::kv_history::Now;
 
 pub use self::access::Attempt;
@@ -200,18 +199,11 @@ impl<A: Answers> Arrival<'_, A> {
     /// It may start again, as after [`step`](Self::step).
     fn page(&self, request: &PageRequest, attempt: &Attempt) -> Step {
         let Self { view, now, answers, .. } = *self;
-        let PageRequest { from, token, .. } = request;
         if view.context.acl.is_on() && !self.is_confirmed(attempt) {
             return Step::Submit(Call::Confirm(None));
         }
-        if !federation::is_trusted(from, *token, &view.snapshot, &view.context, view.wall(now)) {
-            let text = match view.snapshot.is_retired(from) {
-                true => retired_text(from),
-                false => {
-                    format!("acl.tokens.replication of {from} is not valid, or lacks acl:read")
-                }
-            };
-            return Step::Done(Error::Denied(text).into());
+        if let Err(error) = request.check(&view.snapshot, &view.context, view.wall(now)) {
+            return Step::Done(error.into());
         }
         if let Some(write) = request.registration(&view.snapshot) {
             return Step::Submit(Call::Write(write));

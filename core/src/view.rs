@@ -9,6 +9,7 @@ use tribune_acl::Caller;
 use tribune_api::acl::Redactor;
 use tribune_api::coordinate::Coordinates;
 use tribune_api::diagnosis::{Exclusion, Finding, Severity};
+use tribune_api::error::Error;
 use tribune_api::http::{Effective, ReadMeta};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
@@ -18,7 +19,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
 
 pub use self::shown::{LocalView, LocalViews};
-use crate::wire::rpc::{Forward, Recipient, Request, RpcError};
+use crate::wire::rpc::{self, Forward, Recipient, Request, RpcError};
 
 /// The state of an agent at one moment, and how fresh it is.
 ///
@@ -289,6 +290,24 @@ impl Forward {
             return Err(RpcError::Denied);
         }
         self.recipient.check(view)
+    }
+
+    /// The result for a request of the datacenter `from`, if that is another one and retired.
+    pub fn refusal(&self, from: &str, view: &View) -> Option<Result<rpc::Reply, RpcError>> {
+        if from == view.context.datacenter || !view.snapshot.is_retired(from) {
+            return None;
+        }
+        let error = Err(Error::Retired(from.to_owned()));
+        Some(match &self.request {
+            Request::Tracked(it) => it.1.to_forward(error),
+            Request::Http(_) | Request::Query(_) | Request::Page(_) => {
+                rpc::Reply::to_forward(error)
+            }
+            // Their responses have no room for a text.
+            Request::Dns(_) | Request::Report | Request::ReportFor(_) | Request::Survey(_) => {
+                Err(RpcError::Denied)
+            }
+        })
     }
 }
 

@@ -30,7 +30,7 @@ use tribune_core::subscription::{Changed, Delivery, Grant, Poll, Updates, ViewId
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
 use tribune_state::excerpt::{Subject, Update};
-use tribune_state::federation::{Cluster, Epoch};
+use tribune_state::federation::{Cluster, Epoch, Member};
 use tribune_state::receipt::Mark;
 use tribune_state::{Command, Refusal, Registration, Service, Store, kv};
 
@@ -376,6 +376,6 @@ fn page_request() -> Request {
         epoch: Some(epoch),
         after: Some(6),
         wait: Duration::from_secs(5),
-        member: None,
+        member: Some(Member { authorities: [Secret("a").digest()].into() }),
     }))
 }

@@ -370,9 +370,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     fn on_received(&mut self, received: Received) {
         self.has_peers = true;
         let now = self.clock.now();
-        let (connection, from, peer, frames, responses) = match received {
-            Received::Frames { connection, from, peer, frames, responses } => {
-                (connection, from, peer, frames, responses)
+        let (connection, from, peer, datacenter, frames, responses) = match received {
+            Received::Frames { connection, from, peer, datacenter, frames, responses } => {
+                (connection, from, peer, datacenter, frames, responses)
             }
             Received::Closed { connection } => {
                 self.forwarded.cancel_all(connection);
@@ -404,6 +404,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 Frame::Request { id, wait_ms, call: Call::Forward(forward) } => {
                     self.handle.meter().count(Counter::RpcRequest, 1);
+                    if let Some(name) = &datacenter
+                        && let Some(result) = forward.refusal(name, &self.handle.view())
+                    {
+                        responses.send(id, result);
+                        continue;
+                    }
                     let wait = Duration::from_millis(wait_ms.into());
                     let id = IncomingId { connection, call: id };
                     self.forwarded.start(from, peer.clone(), id, wait, forward, &responses);

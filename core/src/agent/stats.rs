@@ -8,6 +8,7 @@ use tribune_api::agent::{Certificate, MemberSummary, ServerMember, Stats, ViewSt
 use tribune_base::time::WallTime;
 use tribune_gossip::{Member, Status};
 use tribune_local::LocalServices;
+use tribune_state::federation::Federation;
 
 use crate::agent::news::News;
 use crate::common::membership::Membership;
@@ -58,7 +59,7 @@ pub(crate) fn with_members(
     let mut stats = Stats {
         views,
         lan_members: summarize(membership),
-        failed_datacenters: failed_datacenters(membership),
+        failed_datacenters: failed_datacenters(membership, server),
         ..collect(cx, membership, server, local)
     };
     // After a restart, gossip does not know the names of the servers that are still down.
@@ -107,10 +108,18 @@ fn certificate(member: &Member) -> Option<Certificate> {
     })
 }
 
-/// The datacenters whose servers have all failed. In the WAN pool, a suspicion lasts for more than a minute.
-fn failed_datacenters(membership: &Membership) -> Vec<String> {
+/// The datacenters whose servers have all failed, and the members of the federation that the WAN pool lacks. A suspicion
+/// there lasts for more than a minute.
+fn failed_datacenters(membership: &Membership, server: Option<&Server>) -> Vec<String> {
     let Ok(wan) = membership.pool(PoolKind::Wan) else { return Vec::new() };
+    let record = server.and_then(|it| it.store().view().federation());
     let mut have_failed = BTreeMap::new();
+    for name in record.map(Federation::member_names).unwrap_or_default() {
+        // This server may be leaving, and is then left out below.
+        if wan.local().tags.get("dc").is_none_or(|own| **own != *name) {
+            have_failed.insert(name.to_owned(), true);
+        }
+    }
     for member in wan.members().filter(|it| !matches!(it.status, Status::Leaving | Status::Left)) {
         if let Some(name) = member.tags.get("dc") {
             let has_failed = member.status == Status::Failed || wan.is_suspect(&member.name);

@@ -7,7 +7,7 @@ mod keyring;
 mod pool;
 pub(crate) mod user_event;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{
     Change, ExchangeId, Identity, Member, MemberEvent, ORIGIN_TAG, Sighting, Status,
 };
+use tribune_state::Snapshot;
 
 use crate::contract::reply::Reply;
 use crate::contract::security::Security;
@@ -31,7 +32,7 @@ use crate::cx::Cx;
 use crate::view::render::RequestId;
 use crate::wire::pool_kind::PoolKind;
 use crate::wire::rpc;
-use crate::wire::server_tags::ServerTags;
+use crate::wire::server_tags::{self, ServerTags};
 use keyring::KeyringRequests;
 use pool::Gossip;
 pub(crate) use pool::{JoinOutcome, PoolEvent};
@@ -339,6 +340,23 @@ impl Membership {
         }
     }
 
+    /// Leaves the other datacenters that are retired in this state out of all lists and calls.
+    pub(crate) fn follow_retirements(&mut self, cx: &mut Cx, state: &Snapshot) {
+        let own = &cx.config().datacenter;
+        let names = || state.retired_names().filter(|it| it != own);
+        if names().eq(cx.directory.retired().iter().map(String::as_str)) {
+            return;
+        }
+        let names: BTreeSet<_> = names().map(str::to_owned).collect();
+        if let Some(wan) = &mut self.wan {
+            wan.set_retired(names.clone());
+        }
+        for id in cx.directory.set_retired(names) {
+            cx.on_server_failed(id);
+        }
+        self.refresh_coordinates(cx);
+    }
+
     /// The keys or the certificates of this agent have changed.
     pub(crate) fn set_security(&mut self, now: Instant, security: &Security) {
         iter::once(&mut self.lan)
@@ -483,6 +501,7 @@ fn wan_coordinates(
         let Some(name) = node.map(Arc::<str>::from) else { continue };
         let row = coordinates.entry(Arc::clone(dc)).or_default();
         row.servers.extend(wan.coordinate_of(&member.name).map(|it| (Arc::clone(&name), it)));
+        row.primaries.extend(server_tags::primaries(member).map(str::to_owned));
         let failed = failures.get(&member.name).copied();
         row.members.push(WanServer { name, address: member.addr, failed });
     }

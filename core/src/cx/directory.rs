@@ -44,6 +44,8 @@ pub(crate) struct ServerDirectory {
     origins: Origins,
     /// By other datacenter, the generation of that cluster to prefer. A recovery may have split it.
     generations: BTreeMap<Arc<str>, RemoteGeneration>,
+    /// The other datacenters that get no calls. Their servers stay known, because an operator can undo that.
+    retired: BTreeSet<String>,
     /// How many calls have failed. Later failures come later in the order.
     failures: u64,
     /// Whether a join has failed while the servers were silent, and nothing was heard of a server since.
@@ -139,6 +141,7 @@ impl ServerDirectory {
             configured: None,
             origins: BTreeMap::new(),
             generations: BTreeMap::new(),
+            retired: BTreeSet::new(),
             failures: 0,
             is_shut_out: false,
             rebalance_at: next_rebalance(now, rng),
@@ -169,6 +172,17 @@ impl ServerDirectory {
     /// A server of any datacenter that does not support `format`, as far as it has announced.
     pub(crate) fn lacking(&self, format: Format) -> Option<&KnownServer> {
         self.servers.values().find(|it| it.tags.format < format)
+    }
+
+    /// The other datacenters that are retired.
+    pub(crate) const fn retired(&self) -> &BTreeSet<String> {
+        &self.retired
+    }
+
+    /// Stores those datacenters. Returns their servers.
+    pub(crate) fn set_retired(&mut self, names: BTreeSet<String>) -> Vec<ServerId> {
+        self.retired = names;
+        self.retired.iter().flat_map(|it| self.in_datacenter(it)).map(|it| it.0).collect()
     }
 
     /// Stores which other server leads.
@@ -385,7 +399,7 @@ impl ServerDirectory {
         datacenter: &str,
         tried: &BTreeSet<ServerId>,
     ) -> Option<(ServerId, &Arc<str>)> {
-        if bug!(D03) && self.has_unreachable_datacenter(now) {
+        if self.retired.contains(datacenter) || bug!(D03) && self.has_unreachable_datacenter(now) {
             return None;
         }
         let rank = |(_, it): &(ServerId, &KnownServer)| {
@@ -477,13 +491,14 @@ impl ServerDirectory {
         self.in_datacenter(datacenter).count()
     }
 
-    /// The other datacenters, nearest first. The median of its servers is a datacenter's distance. Those
+    /// The other datacenters that are not retired, nearest first. The median of its servers is a datacenter's distance. Those
     /// without one come last, by name.
     pub(crate) fn other_datacenters(&self) -> Vec<Arc<str>> {
         let mut distances: BTreeMap<&Arc<str>, Vec<Duration>> = BTreeMap::new();
         for server in self.servers.values().filter(|it| it.datacenter != self.datacenter) {
             distances.entry(&server.datacenter).or_default().extend(server.distance);
         }
+        distances.retain(|name, _| !self.retired.contains(&***name));
         let mut all: Vec<_> = distances.into_iter().map(|(name, it)| (median(it), name)).collect();
         all.sort_unstable();
         all.into_iter().map(|(_, name)| Arc::clone(name)).collect()

@@ -43,6 +43,7 @@ impl Server {
         };
         self.discovery.announce(cx, membership, &self.consensus, condition);
         self.primaries.announce(cx, membership, self.replica.view());
+        membership.follow_retirements(cx, self.replica.view());
     }
 
     /// Whether this server should join the pool again: it has no cluster yet, or a member of its Raft

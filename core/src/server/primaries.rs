@@ -17,6 +17,7 @@ use tribune_state::federation::{Epoch, Federation};
 use crate::common::membership::Membership;
 use crate::cx::Cx;
 use crate::wire::pool_kind::PoolKind;
+use crate::wire::server_tags::{FORMER_TAG, PRIMARY_TAG};
 
 /// What this server has announced.
 #[derive(Debug, Default)]
@@ -179,10 +180,8 @@ fn linked<'a>(
     linked
 }
 
-const PRIMARY_TAG: &str = "primary_dc";
 const EPOCH_TAG: &str = "epoch";
 const BEGAN_TAG: &str = "epoch_began";
-const FORMER_TAG: &str = "former_primaries";
 
 /// The tags of a member must fit into a packet.
 const FORMER_MAX: usize = 3;

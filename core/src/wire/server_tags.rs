@@ -124,3 +124,13 @@ pub(crate) const RESTORE_TAG: &str = "restored";
 
 /// The member tag of a server with the time at which its cluster was founded.
 pub(crate) const FOUNDED_TAG: &str = "founded";
+
+/// In the WAN pool: the primary datacenter of a server, and the former ones with commas between them.
+pub(crate) const PRIMARY_TAG: &str = "primary_dc";
+pub(crate) const FORMER_TAG: &str = "former_primaries";
+
+/// The datacenters in those two tags.
+pub(crate) fn primaries(member: &Member) -> impl Iterator<Item = &str> {
+    let tags = [PRIMARY_TAG, FORMER_TAG].into_iter().filter_map(|it| member.tags.get(it));
+    tags.flat_map(|it| it.split(','))
+}

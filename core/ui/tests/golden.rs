@@ -433,6 +433,7 @@ fn status(text: &str) -> page::Status<'_> {
         problems: vec![line()],
         omitted: 1,
         facts: vec![line()],
+        absent: Vec::new(),
         own: page::DatacenterStatus {
             health: Health::Warning,
             role: Some(text.to_owned()),

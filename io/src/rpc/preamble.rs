@@ -200,6 +200,11 @@ impl Preamble {
         }
     }
 
+    /// The datacenter of the agent, if the connection is one between datacenters.
+    pub(super) fn other_datacenter(&self) -> Option<String> {
+        self.cross_datacenter.then(|| self.datacenter.clone())
+    }
+
     /// Returns a copy with another value of `cross_datacenter`.
     #[must_use]
     pub fn with_cross_datacenter(&self, cross_datacenter: bool) -> Self {

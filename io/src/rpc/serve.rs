@@ -42,6 +42,8 @@ pub enum Received {
         from: ServerId,
         /// What its certificate proves.
         peer: Peer,
+        /// Its datacenter, if the connection is one between datacenters.
+        datacenter: Option<String>,
         /// The frames, in order. Never empty.
         frames: Vec<Frame>,
         /// Sends the responses.
@@ -295,7 +297,9 @@ impl Server {
             if !frames.is_empty() {
                 let (from, peer, responses) =
                     (remote.preamble.server, remote.peer.clone(), responses.clone());
-                let received = Received::Frames { connection, from, peer, frames, responses };
+                let datacenter = remote.preamble.other_datacenter();
+                let received =
+                    Received::Frames { connection, from, peer, datacenter, frames, responses };
                 self.received.send(received).await.map_err(|_| Ended::Stopped)?;
             }
             sending.fill(&mut duplex.outgoing, limits.write_len_max, &responses);

@@ -4,12 +4,13 @@ mod folder;
 mod list;
 mod lost;
 mod promote;
+mod retire;
 mod share;
 mod survey;
 
 use clap::Subcommand;
 
-pub(super) use self::survey::reason;
+pub(super) use self::survey::{ABSENT, absent_members, reason};
 use super::terminal::{Failure, Terminal};
 
 #[derive(Debug, Subcommand)]
@@ -18,6 +19,7 @@ pub(crate) enum Datacenter {
     List(list::List),
     Lost(lost::Lost),
     Promote(promote::Promote),
+    Retire(retire::Retire),
     Share(share::Share),
 }
 
@@ -28,6 +30,7 @@ impl Datacenter {
             Self::List(command) => command.run(terminal),
             Self::Lost(command) => command.run(terminal),
             Self::Promote(command) => command.run(terminal),
+            Self::Retire(command) => command.run(terminal),
             Self::Share(command) => command.run(terminal),
         }
     }

@@ -5,12 +5,9 @@ mod datacenters;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
-use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 use tribune_base::text::shell_word;
 use tribune_client::command::colour::Colour;
 
@@ -105,7 +102,7 @@ impl Status {
             self.print(&summary, terminal);
             datacenters::print(&rows, terminal);
         }
-        let states = rows.iter().map(|it| it.state);
+        let states = rows.iter().map(Row::counted_state);
         Ok(states.fold(State::of(&summary), State::max).exit_code())
     }
 
@@ -201,16 +198,7 @@ const fn is_outage(error: &RequestError) -> bool {
 }
 
 fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Value, RequestError> {
-    let request = client.api.request(&Method::GET, path, query, Bytes::new());
-    let Ok(reply) = client.runtime.block_on(async { timeout(WAIT_MAX, request).await }) else {
-        let reason = format!("no answer within {} s", WAIT_MAX.as_secs());
-        return Err(RequestError::Transport {
-            verb: "Get".to_owned(),
-            url: path.to_owned(),
-            reason,
-        });
-    };
-    reply.and_then(Reply::json)
+    client.get_within(WAIT_MAX, path, query).and_then(Reply::json)
 }
 
 /// The status if no server has given one. The agent's own diagnosis says why, if the token may read it.

@@ -162,11 +162,7 @@ impl TokenDescriptions {
     fn get(&mut self, client: &Client, accessor: &str) -> String {
         if !self.has_failed && !self.known.contains_key(accessor) {
             let (path, query) = (format!("/v1/acl/token/{accessor}"), [("stale", "")]);
-            let request =
-                client.api.request(&hyper::Method::GET, &path, &query, Default::default());
-            let reply =
-                client.runtime.block_on(async { tokio::time::timeout(LOOKUP_MAX, request).await });
-            let Ok(Ok(reply)) = reply else {
+            let Ok(reply) = client.get_within(LOOKUP_MAX, &path, &query) else {
                 self.has_failed = true;
                 return String::new();
             };

@@ -42,10 +42,12 @@ impl<T> Shell<T> {
         );
     }
 
-    /// Serves a request that another agent has forwarded, and for which it waits so long.
-    pub fn on_forward(&mut self, id: IncomingId, wait: Duration, forward: Forward) {
-        if let Err(error) = forward.check(&self.agent.view()) {
-            return self.effects.push_back(Effect::Respond { to: id, result: Err(error) });
+    /// Serves a request that an agent of the datacenter `from` has forwarded, and for which it waits so long.
+    pub fn on_forward(&mut self, id: IncomingId, from: &str, wait: Duration, forward: Forward) {
+        let view = self.agent.view();
+        let refusal = forward.refusal(from, &view);
+        if let Some(result) = refusal.or_else(|| forward.check(&view).err().map(Err)) {
+            return self.effects.push_back(Effect::Respond { to: id, result });
         }
         let (request, tracking) = forward.request.detach();
         let requester = Requester::Agent { recipient: forward.recipient, wait, tracking };

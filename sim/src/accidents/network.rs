@@ -76,7 +76,7 @@ pub(super) enum Delivery {
     /// The flush of the process with this number ends.
     Flushed(u64),
     /// A forwarded request, and how long its sender waits.
-    Forward(IncomingId, Duration, Box<rpc::Forward>),
+    Forward(IncomingId, String, Duration, Box<rpc::Forward>),
 }
 
 impl Network {
@@ -267,8 +267,8 @@ impl Network {
                 self.flush(n);
                 self.step(n, Some(Input::Persisted(seq)));
             }
-            Delivery::Forward(id, wait, forward) => {
-                self.step_with(n, |shell| shell.on_forward(id, wait, *forward));
+            Delivery::Forward(id, from, wait, forward) => {
+                self.step_with(n, |shell| shell.on_forward(id, &from, wait, *forward));
             }
             Delivery::Timer(_) | Delivery::For(..) | Delivery::Flushed(_) => {}
         }
@@ -485,7 +485,8 @@ impl Network {
             self.respond(id, Err(RpcError::Unsent));
         } else if let rpc::Call::Forward(forward) = call {
             let at = self.now + self.latency(from, to, LATENCY);
-            self.heap.push(at, (to, Delivery::Forward(id, wait, Box::new(forward))));
+            let datacenter = self.machines[from].datacenter().to_owned();
+            self.heap.push(at, (to, Delivery::Forward(id, datacenter, wait, Box::new(forward))));
         } else {
             self.send(from, socket, Input::Call { id, peer: self.peer(from, to), call });
         }

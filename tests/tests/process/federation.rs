@@ -1,6 +1,7 @@
 //! Three secure datacenters whose primary moves.
 
 mod lost;
+mod members;
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -33,6 +33,8 @@ const ABSENT: &[(&str, i32, &str)] = &[
     ("datacenter drain -undo dc1", 0, "nothing was changed"),
     ("datacenter lost -discard none", 1, "No lost change has such a name"),
     ("datacenter promote none", 1, "no datacenter none"),
+    ("datacenter retire none", 1, "no datacenter none"),
+    ("datacenter retire -undo dc1", 0, "nothing was changed"),
     ("datacenter share -undo none/", 0, "nothing was changed"),
     ("delivery resume none", 0, "out:No failure halts none"),
     ("event -name=a -node=none", 0, "-node matches nothing"),

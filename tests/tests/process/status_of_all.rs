@@ -70,7 +70,7 @@ fn a_datacenter_with_its_own_tokens_is_unknown() {
     one.token = Some("5ec2e700-0000-4000-8000-000000000000".to_owned());
     eventually("dc2 refuses", || second_row(&one).1["Severity"] == "unknown");
     let (code, row) = second_row(&one);
-    assert_ne!(code, Some(0));
+    assert_eq!(code, one.cli(&["status"]).status.code(), "it belongs to another federation");
     assert!(row["Federation"].is_null() && row["HasLeader"].is_null(), "{row}");
 }
 

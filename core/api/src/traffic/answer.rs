@@ -172,6 +172,15 @@ pub(super) struct Viewer<'a> {
     pub(super) state: &'a Snapshot,
 }
 
+impl Top {
+    /// Whether each recent caller is listed. An agent that has failed or left has none.
+    pub fn has_all_callers(&self) -> bool {
+        let Coverage { agents, answered, missing, .. } = &self.coverage;
+        let down = missing.iter().filter(|it| it.reason != NO_ANSWER).count();
+        self.callers.len() < HEAVIEST_MAX && answered + down == *agents
+    }
+}
+
 impl Survey {
     pub(super) fn top(&self, age: Duration, viewer: Viewer<'_>) -> Top {
         let callers = self.callers.iter().map(|(client, counts)| (client, *counts)).collect();
@@ -222,7 +231,7 @@ impl Survey {
             let reason = match absence {
                 MissingReason::Failed => "failed",
                 MissingReason::Left => "left",
-                MissingReason::Silent => "no answer",
+                MissingReason::Silent => NO_ANSWER,
             };
             missing.push(MissingAgent { node: viewer.node(node), reason: reason.to_owned() });
         }
@@ -311,3 +320,5 @@ impl Load {
 
 /// How many missing agents an answer names.
 const MISSING_MAX: usize = 100;
+
+const NO_ANSWER: &str = "no answer";

@@ -75,6 +75,8 @@ pub struct DatacenterCoordinates {
     pub servers: BTreeMap<Arc<str>, Coordinate>,
     /// Its servers with their liveness, also those without a coordinate.
     pub members: Vec<WanServer>,
+    /// The present and former primaries that they announce. Without access control or a record, they announce none.
+    pub primaries: BTreeSet<String>,
 }
 
 /// A server in the WAN pool.
@@ -169,7 +171,7 @@ fn datacenters(cx: &QueryContext<'_>) -> Json {
     let only = DatacenterCoordinates {
         name: cx.context.datacenter.as_str().into(),
         servers,
-        members: Vec::new(),
+        ..DatacenterCoordinates::default()
     };
     Json::of(&[only][..])
 }

@@ -19,8 +19,8 @@ use tribune_state::{Entry, Reader, Topic};
 pub use self::copy::{ANY_OPEN, PageAnswer, PageRequest, is_trusted, relatives};
 pub use self::folder::FolderStatus;
 pub use self::lost::{LostChange, LostChanges, Repetition};
-pub use self::promotion::{Promotion, Report, Step};
-pub use self::status::Status;
+pub use self::promotion::{Promotion, REBUILT_REMEDY, Report, Step};
+pub use self::status::{Status, rebuilt_text};
 pub use self::write::{Execution, PassedWrite, PrimaryAnswer, Progress};
 use crate::ask::Ask;
 use crate::delivery;
@@ -104,11 +104,12 @@ impl Evaluate for Query {
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let state = cx.snapshot.snapshot();
+        let status = |now| Status::of(state, cx.context, now).with_pool(cx.coordinates);
         let json = match self {
-            Self::Status { now } => serde_json::to_vec(&Status::of(state, cx.context, *now)),
+            Self::Status { now } => serde_json::to_vec(&status(*now)),
             Self::Drained => serde_json::to_vec(&status::drained(state)),
             Self::Sharing(prefix) => {
-                serde_json::to_vec(&FolderStatus::of(prefix, state, cx.context))
+                serde_json::to_vec(&FolderStatus::of(prefix, status(WallTime(0))))
             }
             Self::Lost(after) => serde_json::to_vec(&LostChanges::of(state, after.as_deref())),
             Self::Page(request) => return request.answer(state, cx.context),

@@ -256,6 +256,10 @@ pub enum Error {
     #[error("No path to datacenter")]
     NoPathToDatacenter,
 
+    /// An operator has retired the datacenter with this name, which the request is for or comes from. Nothing changed.
+    #[error("{}", tribune_state::federation::retired_text(.0))]
+    Retired(String),
+
     /// No server of the datacenter is reachable. Nothing changed. Retry.
     #[error("Remote DC has no server currently reachable")]
     DatacenterUnreachable,
@@ -387,9 +391,11 @@ impl Error {
     /// The HTTP status.
     pub const fn status(&self) -> u16 {
         match self {
-            Self::BadRequest(_) | Self::UnprintablePath | Self::NoWanPool | Self::NeedsUpgrade => {
-                400
-            }
+            Self::BadRequest(_)
+            | Self::UnprintablePath
+            | Self::NoWanPool
+            | Self::NeedsUpgrade
+            | Self::Retired(_) => 400,
             Self::NoAcl | Self::NoCoordinates => 401,
             Self::PermissionDenied
             | Self::Denied(_)

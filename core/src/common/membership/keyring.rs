@@ -84,7 +84,7 @@ impl KeyringQueries {
         self.pending.iter().find(|(it, _)| it.id == query).map(|(_, it)| it.operation.clone())
     }
 
-    /// Sends a request to all members. Returns the result if the request cannot be sent.
+    /// Sends a request to all members, and waits for the `awaited` ones. Returns the result if the request cannot be sent.
     pub(super) fn start(
         &mut self,
         now: Instant,
@@ -92,16 +92,12 @@ impl KeyringQueries {
         mut keys: PoolKeys,
         (request, call): (RequestId, &KeyringCall),
         encryption: Encryption,
-        state: &Snapshot,
+        awaited: BTreeSet<Arc<str>>,
     ) -> Option<Outcome> {
         let own = pool.local().name.clone();
         if let Some(reason) = refusal(&call.operation, encryption) {
             return Some((request, keys.unsent(&own, reason)));
         }
-        // An evicted member cannot get the operation.
-        let is_evicted = |id| state.all().holder(id).is_some_and(|it| it.is_evicted);
-        let alive = pool.members().filter(|it| it.status == Status::Alive && !is_evicted(it.id));
-        let awaited: BTreeSet<_> = alive.map(|it| Arc::clone(&it.name)).collect();
         keys.members = awaited.len();
         let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
         match pool.query(now, KEYS, self.payload(call), options) {

@@ -3,7 +3,7 @@
 //! Packets of the pool leave as [`Output::Packet`]. A message that is too long for a packet is a
 //! [`Call::Exchange`](crate::wire::rpc::Call::Exchange).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -54,6 +54,8 @@ pub(crate) struct Gossip {
     security_tags: BTreeMap<String, String>,
     /// The same for the tags that follow from the state of a server.
     state_tags: BTreeMap<String, String>,
+    /// The datacenters whose servers count for nothing, although they may still gossip. Empty in the LAN pool.
+    retired: BTreeSet<String>,
 }
 
 /// An event in a pool that other components of the agent handle.
@@ -141,6 +143,7 @@ impl Gossip {
             events: VecDeque::new(),
             security_tags: BTreeMap::new(),
             state_tags: BTreeMap::new(),
+            retired: BTreeSet::new(),
         }
     }
 
@@ -256,6 +259,16 @@ impl Gossip {
 
     pub(super) fn set_servers(&mut self, servers: BTreeMap<NodeId, SocketAddr>) {
         self.pool.set_servers(servers);
+    }
+
+    pub(super) fn set_retired(&mut self, datacenters: BTreeSet<String>) {
+        self.retired = datacenters;
+    }
+
+    /// Whether the member with this name is a server of a retired datacenter.
+    fn is_retired(&self, name: &str) -> bool {
+        !self.retired.is_empty()
+            && name.rsplit_once('.').is_some_and(|it| self.retired.contains(it.1))
     }
 
     pub(super) fn set_join_addresses(&mut self, addrs: &[SocketAddr]) {
@@ -377,8 +390,12 @@ impl Gossip {
         datacenter: &str,
     ) {
         let (keys, request) = (self.no_keys(datacenter), (id, call));
+        // An evicted member cannot get the operation.
+        let is_evicted = |id| state.all().holder(id).is_some_and(|it| it.is_evicted);
+        let alive = self.members().filter(|it| it.status == Status::Alive && !is_evicted(it.id));
+        let awaited = alive.map(|it| Arc::clone(&it.name)).collect();
         let refused =
-            self.queries.start(now, &mut self.pool, keys, request, self.encryption, state);
+            self.queries.start(now, &mut self.pool, keys, request, self.encryption, awaited);
         self.events.extend(refused.map(PoolEvent::Keyring));
     }
 
@@ -441,6 +458,8 @@ impl Gossip {
                     }
                 }
                 PoolOutput::Left => return Some(PoolEvent::Left),
+                PoolOutput::Query(query) if self.is_retired(&query.from) => {}
+                PoolOutput::Answer { from, .. } if self.is_retired(&from) => {}
                 PoolOutput::Query(query) => {
                     let query = self.queries.on_query(cx.now(), (self.kind, self.addr), query);
                     self.on_keyring_query(cx, query);
@@ -521,9 +540,9 @@ impl Gossip {
         self.addr
     }
 
-    /// All members, this agent included, in the order of their names.
+    /// All members, this agent included, in the order of their names. Those of retired datacenters are left out.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
-        self.pool.members()
+        self.pool.members().filter(|it| !self.is_retired(&it.name))
     }
 
     /// This agent.
@@ -549,7 +568,7 @@ impl Gossip {
         let [intents, events, queries] = self.pool.ltimes();
         let counters = self.pool.counters();
         PoolStats {
-            members: self.pool.len(),
+            members: self.members().count(),
             failed: count(Status::Failed),
             left: count(Status::Left),
             servers,

@@ -112,7 +112,7 @@ impl Exchange {
                     Resolution::Remote(response.body)
                 }
                 (Some(Elsewhere::Datacenter(_)), Err(error))
-                    if error != Error::NoPathToDatacenter =>
+                    if !matches!(error, Error::NoPathToDatacenter | Error::Retired(_)) =>
                 {
                     Resolution::Failure
                 }

@@ -9,7 +9,7 @@
 //! The state has all progress, so the next leader goes on where this one stops.
 
 use tribune_api::diagnosis::{Finding, Severity};
-use tribune_api::federation::{self, ANY_OPEN, PageAnswer, PageRequest};
+use tribune_api::federation::{self, ANY_OPEN, PageAnswer, PageRequest, REBUILT_REMEDY};
 use tribune_api::http::Response;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
@@ -240,16 +240,8 @@ impl FederationDuty {
         if let Some(error) = failures.into_iter().find_map(|it| it.lasting(cx.now())) {
             let problem =
                 format!("{own} cannot copy the global data: {}.", error.trim_end_matches('.'));
-            let remedy = match error.contains(&retired_text(own)) {
-                true => format!(
-                    "Stop the servers of {own}, or run `tribune datacenter retire -undo {own}` in another datacenter"
-                ),
-                false => {
-                    "If the primary datacenter is lost, run `tribune datacenter promote -force`"
-                        .to_owned()
-                }
-            };
-            let advice = format!("Until it can, deleted tokens keep working here. {remedy}.");
+            let advice =
+                format!("Until it can, deleted tokens keep working here. {}", remedy(own, error));
             findings.push(Severity::Warning.finding("global_copy_failed", own, problem, &advice));
         }
         if let Some(count) = state.federation().map(Federation::lost_count).filter(|it| *it != 0) {
@@ -262,6 +254,19 @@ impl FederationDuty {
             findings.push(Severity::Critical.finding("changes_lost", own, problem, &advice));
         }
         findings
+    }
+}
+
+/// What the operator of the datacenter `own` can do about an error of its copy.
+fn remedy(own: &str, error: &str) -> String {
+    if error.contains(&retired_text(own)) {
+        format!(
+            "Stop the servers of {own}, or run `tribune datacenter retire -undo {own}` in another datacenter."
+        )
+    } else if error.contains(&federation::rebuilt_text(own)) {
+        format!("{REBUILT_REMEDY}.")
+    } else {
+        "If the primary datacenter is lost, run `tribune datacenter promote -force`.".to_owned()
     }
 }
 
@@ -303,10 +308,12 @@ fn check(
         return Err(format!("{source} belongs to another federation"));
     }
     if !federation::is_trusted(source, answer.token, state, context, leader.cx.wall()) {
+        if *name == context.datacenter {
+            return Err(federation::rebuilt_text(name));
+        }
         return Err(format!(
-            "{source} names {} as the primary, but its replication token lacks acl:read here. To follow it, set \
-             primary_datacenter to {source} on the servers here",
-            primary.datacenter
+            "{source} names {name} as the primary, but its replication token lacks acl:read here. To follow it, set \
+             primary_datacenter to {name} on the servers here"
         ));
     }
     Ok(())

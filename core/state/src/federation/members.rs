@@ -48,6 +48,12 @@ impl Snapshot {
     pub fn is_retired(&self, datacenter: &str) -> bool {
         self.federation().is_some_and(|it| it.is_retired(datacenter)) && !bug!(F19)
     }
+
+    /// The names of those datacenters, in order.
+    pub fn retired_names(&self) -> impl Iterator<Item = &str> {
+        let standings = self.federation().into_iter().flat_map(Federation::standings);
+        standings.map(|it| it.0).filter(|it| self.is_retired(it))
+    }
 }
 
 /// The text of each refusal because a datacenter is retired.

@@ -16,7 +16,8 @@ impl World {
         let request = rpc::Request::Http(http_request(Method::Get, target, b""));
         let id = IncomingId { connection: self.connection_of(from), call: CallId(u64::MAX) };
         let wait = Duration::from_secs(10);
-        self.step(at, move |it| it.on_forward(id, wait, Forward { request, recipient }));
+        let from = self.datacenter_of(id);
+        self.step(at, move |it| it.on_forward(id, &from, wait, Forward { request, recipient }));
     }
 
     /// The id of the connections that an agent opens until its next restart.
@@ -28,6 +29,11 @@ impl World {
             self.callers.len() - 1
         });
         at as u64
+    }
+
+    /// The datacenter of the agent that has made a call.
+    fn datacenter_of(&self, id: IncomingId) -> String {
+        format!("dc{}", self.hosts[&self.callers[id.connection as usize].0].datacenter)
     }
 
     /// Delivers a message to the agent that listens at the address `to`.
@@ -46,7 +52,8 @@ impl World {
                 self.report_handshake(id, to, &name);
                 self.pending.insert(id, name.clone());
                 if let rpc::Call::Forward(forward) = call {
-                    self.step(&name, move |it| it.on_forward(id, wait, forward));
+                    let from = self.datacenter_of(id);
+                    self.step(&name, move |it| it.on_forward(id, &from, wait, forward));
                 } else {
                     self.input(&name, Input::Call { id, peer: Peer::UNPROVEN, call });
                 }

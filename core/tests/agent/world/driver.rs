@@ -138,6 +138,8 @@ impl World {
                 Effect::Finished(request, result) => {
                     if let Ok(Reply::NeedsRejoin(needs_rejoin)) = result {
                         self.needs_rejoin = needs_rejoin;
+                    } else if let Ok(Reply::Stats(stats)) = &result {
+                        host.stats = Some(stats.clone());
                     }
                     let response = result.map_or_else(Response::from, |it| Answer::from(it).into());
                     host.replies.insert(request, response);

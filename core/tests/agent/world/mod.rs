@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use tribune_api::agent::Stats;
 use tribune_api::http::Response;
 use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, ServerId, Uuid};
@@ -94,6 +95,8 @@ struct Host {
     installed: u32,
     incarnation: u64,
     replies: BTreeMap<RequestId, Response>,
+    /// The last reply to a call for them.
+    stats: Option<Box<Stats>>,
     stopped: bool,
     conflicts: u32,
     /// The inputs that have arrived during a pause. `None`: the agent is not paused.
@@ -265,6 +268,7 @@ impl Host {
             installed: 0,
             incarnation: 0,
             replies: BTreeMap::new(),
+            stats: None,
             stopped: false,
             conflicts: 0,
             backlog: None,

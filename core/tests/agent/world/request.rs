@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tribune_api::acl::split_token;
-use tribune_api::agent::AgentCall;
+use tribune_api::agent::{AgentCall, Stats};
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::plan::Read;
 use tribune_api::query::QuerySource;
@@ -85,6 +85,12 @@ impl World {
         let id = self.next_request();
         self.step(name, move |it| it.submit(id, call));
         (name.to_owned(), id)
+    }
+
+    /// The numbers and the findings of an agent.
+    pub fn stats(&mut self, name: &str) -> Stats {
+        self.call(name, Call::Stats);
+        *self.hosts.get_mut(name).unwrap().stats.take().expect("the agent replies at once")
     }
 
     const fn next_request(&mut self) -> RequestId {

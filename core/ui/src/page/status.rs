@@ -27,6 +27,8 @@ pub struct Status<'a> {
     pub keys: Vec<ChangedKey<'a>>,
     /// The row of this datacenter, which is shown if there are several.
     pub own: DatacenterStatus,
+    /// The members of the federation that the WAN pool lacks.
+    pub absent: Vec<String>,
 }
 
 /// One datacenter among others. `None`: the user may not see it.
@@ -81,7 +83,7 @@ impl Page for Status<'_> {
                 @for problem in &self.problems { (problem.note()) }
                 @if self.omitted != 0 { p.soft { "and " (self.omitted) " more" } }
             }
-            @if 1 < self.frame.datacenters.len() { (section("all", "All datacenters", &self.datacenters())) }
+            @if 1 < self.frame.datacenters.len() + self.absent.len() { (section("all", "All datacenters", &self.datacenters())) }
             div.cols.even {
                 @if !self.facts.is_empty() { (section("numbers", "Overview", &self.facts())) }
                 @if !self.keys.is_empty() { (section("keys", "Latest changes of keys", &self.keys())) }
@@ -101,6 +103,13 @@ impl Status<'_> {
                 } }
                 @for it in &self.frame.datacenters {
                     @if it.name == self.frame.datacenter { (self.own_row()) } @else { (self.other_row(it)) }
+                }
+                @for name in &self.absent {
+                    tbody id={ "absent-" (segment(name)) } { tr {
+                        td { span.name { (name) } }
+                        @for _ in 0..4 { td { "unknown" } }
+                        td.fill { (Health::Critical.symbol()) " It does not answer. It is not in the WAN pool." }
+                    } }
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::Method;
@@ -167,15 +167,27 @@ impl Client {
         self.request(&Method::GET, path, query, Bytes::new())
     }
 
+    /// Like [`get`](Self::get), for an agent that may accept the connection and never answer.
+    pub fn get_within(
+        &self,
+        wait: Duration,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Reply, RequestError> {
+        let request = self.api.request(&Method::GET, path, query, Bytes::new());
+        block_on(&self.runtime, async { timeout(wait, request).await }).unwrap_or_else(|_| {
+            let reason = format!("no answer within {} s", wait.as_secs());
+            Err(RequestError::Transport { verb: "Get".to_owned(), url: path.to_owned(), reason })
+        })
+    }
+
     /// Sends a GET request that serves only a hint or a warning. All of those share a fraction of a second.
     /// `None`: the answer is unknown.
     pub fn get_for_hint(&self, path: &str, query: &[(&str, &str)]) -> Option<Reply> {
         let (hints, start) = (self.api.hints(), Instant::now());
-        let time_left = hints.lookup_time_left()?;
-        let request = self.api.request(&Method::GET, path, query, Bytes::new());
-        let reply = block_on(&self.runtime, async { timeout(time_left, request).await });
+        let reply = self.get_within(hints.lookup_time_left()?, path, query);
         hints.add_lookup_time(start.elapsed());
-        reply.ok()?.ok()
+        reply.ok()
     }
 
     /// Sends a PUT request.

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use tribune_api::federation::{Report, Status};
 
-use super::survey::Survey;
+use super::survey::{Survey, own};
 use crate::cli::format::{Format, print_json};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -20,21 +20,32 @@ pub(crate) struct List {
 
 impl List {
     pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let mut reports = Survey::for_reading(&self.target, terminal)?.ask()?;
+        let mut survey = Survey::for_reading(&self.target, terminal)?;
+        let mut reports = survey.ask()?;
+        let is_any_silent = reports.iter().any(|it| it.status.is_err());
+        let mut retired = own(&reports).map(|it| it.retired.clone()).unwrap_or_default();
+        retired.retain(|name| {
+            self.target.datacenter.is_none() && reports.iter().all(|it| it.datacenter != *name)
+        });
+        reports.append(&mut survey.unrelated);
         reports.sort_by(|a, b| a.datacenter.cmp(&b.datacenter));
         if self.format.is_json() {
             let row = |it: &Report| match &it.status {
                 Ok(status) => json!(status),
                 Err(error) => json!({ "Datacenter": it.datacenter, "Error": error }),
             };
-            print_json(&reports.iter().map(row).collect::<Vec<_>>(), terminal);
+            let retired = retired.iter().map(|it| json!({ "Datacenter": it, "IsRetired": true }));
+            print_json(&reports.iter().map(row).chain(retired).collect::<Vec<_>>(), terminal);
         } else {
+            let retired_row = |it: &String| {
+                Vec::from([it.as_str(), "retired", "-", "-", "-", ""].map(str::to_owned))
+            };
             terminal.table(
                 &["Datacenter", "Role", "Epoch", "Lag", "Shared", "Note"],
-                reports.iter().map(row),
+                reports.iter().map(row).chain(retired.iter().map(retired_row)),
             );
         }
-        if reports.iter().any(|it| it.status.is_err()) { Err(Failure::silent(1)) } else { Ok(()) }
+        if is_any_silent { Err(Failure::silent(1)) } else { Ok(()) }
     }
 }
 

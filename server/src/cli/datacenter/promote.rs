@@ -12,7 +12,7 @@ use tribune_api::traffic::period_text;
 use tribune_base::duration;
 use tribune_base::time::WallTime;
 
-use super::survey::{Survey, reason};
+use super::survey::{Survey, primary, reason};
 use crate::cli::client::RequestError;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -67,7 +67,7 @@ impl Promote {
                 said.clone_from(&state);
             }
             match send(&survey, &step) {
-                Err(error @ RequestError::Status { status: 400..500, .. }) => {
+                Err(error) if is_final(&error) => {
                     return Err(Failure::new(format!("Error promoting {}: {error}", self.name)));
                 }
                 // The next reports show whether the step has taken effect.
@@ -79,12 +79,20 @@ impl Promote {
                 Ok(()) => thread::sleep(PAUSE),
             }
             if self.timeout < start.elapsed() {
-                return Err(Failure::new(format!(
-                    "Error! {} is not the primary yet. Repeat the command to go on. {state}",
-                    self.name
-                )));
+                return Err(self.timed_out(&survey.ask().unwrap_or(reports), &state));
             }
         }
+    }
+
+    /// A forced promotion may have made another datacenter the primary on its way.
+    fn timed_out(&self, reports: &[Report], state: &str) -> Failure {
+        let first = reports.iter().find_map(|it| it.status.as_ref().ok());
+        let now = first.map_or("unknown", |it| primary(it, reports));
+        Failure::new(format!(
+            "Error! The promotion of {} has not ended, and the primary datacenter is {now} now. Repeat the command to go \
+             on. {state}",
+            self.name
+        ))
     }
 
     fn report(&self, epoch: u64, reports: &[Report], terminal: &mut Terminal<'_>) {
@@ -98,6 +106,12 @@ impl Promote {
             }
         }
     }
+}
+
+/// Whether a step that has failed so would fail again after any wait.
+fn is_final(error: &RequestError) -> bool {
+    matches!(error, RequestError::Status { status, body }
+        if (400..500).contains(status) || Step::is_final_refusal(body))
 }
 
 fn send(survey: &Survey, step: &Step) -> Result<(), RequestError> {

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use hyper::Method;
-use tribune_api::federation::{Report, Status};
+use tribune_api::error::Error;
+use tribune_api::federation::{REBUILT_REMEDY, Report, Status, rebuilt_text};
 
 use super::folder::Folder;
 use super::survey::{Survey, own, primary};
@@ -91,6 +92,9 @@ impl Drain {
             terminal.note(format!("Warning: {name} is not drained, so nothing was changed"));
             return Ok(());
         }
+        if own(&reports)?.retired.contains(name) {
+            return Err(Failure::new(format!("Error! {}", Error::Retired(name.clone()))));
+        }
         if !self.undo && !survey.names.contains(name) {
             return Err(Failure::new(format!("Error! There is no datacenter {name}")));
         }
@@ -104,7 +108,7 @@ impl Drain {
 
 /// Sets a row of the record in the primary, or deletes it. Waits for the datacenters that answer, and returns the names of those
 /// that have the change.
-fn change(
+pub(super) fn change(
     survey: &mut Survey,
     before: &[Report],
     path: &str,
@@ -114,6 +118,13 @@ fn change(
 ) -> Result<String, Failure> {
     let own = own(before)?;
     let (primary, start) = (primary(own, before), Instant::now());
+    let answers: Vec<_> = before.iter().filter_map(|it| it.status.as_ref().ok()).collect();
+    // It would begin a second record.
+    if let Some(there) = answers.iter().find(|it| it.datacenter == primary && it.epoch == 0)
+        && answers.iter().any(|it| it.has_rebuilt_primary(there))
+    {
+        return Err(Failure::new(format!("Error! {}. {REBUILT_REMEDY}", rebuilt_text(primary))));
+    }
     let method = if is_deletion { Method::DELETE } else { Method::PUT };
     survey
         .change(&method, path, &[("dc", primary)], Bytes::new())

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use tokio::time::timeout;
-use tribune_api::federation::{ANY_OPEN, Report, Status};
+use tribune_api::error::Error;
+use tribune_api::federation::{Report, Status};
 
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::target::Target;
@@ -16,8 +16,10 @@ use crate::cli::terminal::{Failure, Terminal};
 /// A client for several datacenters.
 pub(super) struct Survey {
     pub(super) client: Client,
-    /// The datacenters, that of the agent first.
+    /// The datacenters, that of the agent first. Once they have been asked, also the members that the WAN pool lacks.
     pub(super) names: Vec<String>,
+    /// The reports that the last round has left out: those without a status, from other federations.
+    pub(super) unrelated: Vec<Report>,
     /// Those that have not answered the last time. They hold the next round up only briefly.
     silent: BTreeSet<String>,
     /// Whether the command is about all datacenters.
@@ -34,6 +36,7 @@ impl Survey {
             Some(name) if !name.is_empty() => Ok(Self {
                 client,
                 names: vec![name.clone()],
+                unrelated: Vec::new(),
                 silent: BTreeSet::new(),
                 is_of_all: false,
             }),
@@ -54,10 +57,11 @@ impl Survey {
     pub(super) fn of_all(client: Client) -> Result<Self, Failure> {
         let names = client.get("/v1/catalog/datacenters", &[]).and_then(Reply::json);
         let names = names.map_err(|error| format!("Error listing the datacenters: {error}"))?;
-        Ok(Self { client, names, silent: BTreeSet::new(), is_of_all: true })
+        Ok(Self { client, names, unrelated: Vec::new(), silent: BTreeSet::new(), is_of_all: true })
     }
 
-    /// The reports of all datacenters. Fails if the first one refuses the token. Another one may have tokens of its own.
+    /// The reports of all datacenters that are not retired. Fails if the first one refuses the token. Another one may have
+    /// tokens of its own.
     pub(super) fn ask(&mut self) -> Result<Vec<Report>, Failure> {
         let answers: Vec<_> = thread::scope(|scope| {
             let this = &*self;
@@ -65,15 +69,21 @@ impl Survey {
                 this.names.iter().map(|it| scope.spawn(move || this.status(it))).collect();
             threads.into_iter().map(|it| it.join().expect("a request does not panic")).collect()
         });
-        if let Some(Err(error)) = answers.first()
-            && (error.is_forbidden() || matches!(error, RequestError::Status { status: 404, .. }))
-        {
-            return Err(Failure::new(format!(
-                "Error reading the status of {}: {error}",
-                self.names[0]
-            )));
+        match answers.first() {
+            Some(Err(RequestError::Status { status: 404, .. })) => {
+                self.client.api.hints().clear();
+                return Err(Failure::new(format!(
+                    "Error! The release of the agent, or of the servers of {}, lacks this command. Name an upgraded server \
+                     with -http-addr",
+                    self.names[0]
+                )));
+            }
+            Some(Err(error)) if error.is_forbidden() => {
+                let name = &self.names[0];
+                return Err(Failure::new(format!("Error reading the status of {name}: {error}")));
+            }
+            Some(_) | None => self.client.api.hints().clear(),
         }
-        self.client.api.hints().clear();
         let mut reports = Vec::new();
         self.silent.clear();
         for (name, answer) in self.names.iter().zip(answers) {
@@ -83,19 +93,38 @@ impl Survey {
             reports.push(Report { datacenter: name.clone(), status: answer.map_err(reason) });
         }
         if self.is_of_all {
-            add_absent_primaries(&mut reports);
+            self.follow_members(&mut reports);
         }
         Ok(reports)
     }
 
-    fn status(&self, name: &str) -> Result<Status, RequestError> {
-        let (path, query) = ("/v1/federation/status", [("dc", name)]);
-        let wait = if self.silent.contains(name) { RETRY_MAX } else { WAIT_MAX };
-        let request = self.client.api.request(&Method::GET, path, &query, Bytes::new());
-        let Ok(reply) = self.client.runtime.block_on(async { timeout(wait, request).await }) else {
-            return Err(RequestError::Status { status: 504, body: "no answer in time".to_owned() });
+    /// Corrects the list of the WAN pool by that of the record.
+    fn follow_members(&mut self, reports: &mut Vec<Report>) {
+        let answers: Vec<_> = reports.iter().filter_map(|it| it.status.clone().ok()).collect();
+        // Without a leader, the agent's datacenter has no status.
+        let Some(own) = answers.first() else { return };
+        for datacenter in absent_members(own, &answers, &self.names) {
+            self.names.push(datacenter.clone());
+            reports.push(Report { datacenter, status: Err(ABSENT.to_owned()) });
+        }
+        let first = &self.names[0];
+        reports.retain(|it| it.datacenter == *first || !own.retired.contains(&it.datacenter));
+        let is_unrelated = |it: &mut Report| {
+            own.datacenter == *first && it.status.is_err() && own.unrelated.contains(&it.datacenter)
         };
-        reply.and_then(Reply::json)
+        self.unrelated = reports.extract_if(.., is_unrelated).collect();
+    }
+
+    fn status(&self, name: &str) -> Result<Status, RequestError> {
+        let wait = if self.silent.contains(name) { RETRY_MAX } else { WAIT_MAX };
+        self.client.get_within(wait, "/v1/federation/status", &[("dc", name)]).and_then(Reply::json)
+    }
+
+    /// Whether any server of a datacenter answers, also without a leader or with a refusal.
+    pub(super) fn runs(&self, name: &str) -> bool {
+        let reply = self.client.get_within(WAIT_MAX, "/v1/status/leader", &[("dc", name)]);
+        self.client.api.hints().clear();
+        reply.is_ok_and(|it| it.status < 500)
     }
 
     /// Sends a request that changes something.
@@ -110,16 +139,14 @@ impl Survey {
     }
 }
 
-/// A server that has restarted does not know a datacenter that is down. The record names those that were the primary.
-fn add_absent_primaries(reports: &mut Vec<Report>) {
-    let answers = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    let primaries: BTreeSet<_> = answers.flat_map(|it| it.relatives.clone()).collect();
-    for datacenter in primaries {
-        if datacenter != ANY_OPEN && reports.iter().all(|it| it.datacenter != datacenter) {
-            let status = Err("it is not in the WAN pool".to_owned());
-            reports.push(Report { datacenter, status });
-        }
-    }
+/// The members of the federation of `own` that are not among the `known` datacenters, by all that have answered.
+pub(crate) fn absent_members(
+    own: &Status,
+    answers: &[Status],
+    known: &[String],
+) -> BTreeSet<String> {
+    let related = answers.iter().filter(|it| it.is_related(own));
+    related.flat_map(|it| it.absent(known)).filter(|it| !own.retired.contains(it)).collect()
 }
 
 /// The status of the agent's own datacenter.
@@ -141,10 +168,18 @@ pub(super) fn primary<'a>(own: &'a Status, reports: &'a [Report]) -> &'a str {
 pub(crate) fn reason(error: RequestError) -> String {
     match error {
         RequestError::Status { status: 404, .. } => "its release has no federation".to_owned(),
+        RequestError::Status { body, .. }
+            if body.trim_end() == Error::NoPathToDatacenter.to_string() =>
+        {
+            ABSENT.to_owned()
+        }
         RequestError::Status { body, .. } => body.trim_end().to_owned(),
         RequestError::Transport { .. } | RequestError::Body(_) => error.to_string(),
     }
 }
+
+/// Why a member does not answer after a server has forgotten it.
+pub(crate) const ABSENT: &str = "it is not in the WAN pool";
 
 /// A datacenter without a leader fails sooner.
 const WAIT_MAX: Duration = Duration::from_secs(12);

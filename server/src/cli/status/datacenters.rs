@@ -9,7 +9,7 @@ use tribune_api::federation;
 
 use super::{Summary, ask_servers, get, is_outage};
 use crate::cli::client::{Client, RequestError};
-use crate::cli::datacenter::reason;
+use crate::cli::datacenter::{ABSENT, absent_members, reason};
 use crate::cli::terminal::Terminal;
 
 /// How a datacenter is. The greatest one sets the exit code, so a known problem counts more than an unknown state.
@@ -24,7 +24,9 @@ pub(super) enum State {
 /// What one datacenter has answered.
 pub(super) struct Row {
     datacenter: String,
-    pub(super) state: State,
+    state: State,
+    /// Whether it announces another federation, so that it is likely to have other tokens.
+    is_unrelated: bool,
     /// Its worst problem, or why that is unknown.
     headline: String,
     /// `None`: that is unknown.
@@ -42,21 +44,41 @@ pub(super) fn ask(client: &Client, own: &Summary, terminal: &mut Terminal<'_>) -
         terminal.note(format!("Warning: the other datacenters are unknown: {error}"));
         Vec::new()
     });
-    let mut rows = Vec::new();
     // The agent's own datacenter is the first one.
-    if let [first, others @ ..] = &names[..]
-        && !others.is_empty()
-    {
-        thread::scope(|scope| {
-            let ask = |name| scope.spawn(move || Row::of_other(client, name, own));
-            let threads: Vec<_> = others.iter().map(String::as_str).map(ask).collect();
-            rows.push(Row::of_summary(first, own).with_place(client));
-            rows.extend(threads.into_iter().map(|it| it.join().expect("a request does not panic")));
-        });
-    }
+    let [first, others @ ..] = &names[..] else { return Vec::new() };
+    let mut rows = thread::scope(|scope| {
+        let ask = |name| scope.spawn(move || Row::of_other(client, name, own));
+        let threads: Vec<_> = others.iter().map(String::as_str).map(ask).collect();
+        let mut rows = vec![Row::of_summary(first, own).with_place(client)];
+        rows.extend(threads.into_iter().map(|it| it.join().expect("a request does not panic")));
+        rows
+    });
     client.api.hints().clear();
+    compare(&mut rows, &names);
+    if rows.len() == 1 {
+        return Vec::new();
+    }
     rows.sort_by(|a, b| a.datacenter.cmp(&b.datacenter));
     rows
+}
+
+/// Adds what the datacenters say about each other. `names` are those of the rows, of which the agent's own is the first.
+fn compare(rows: &mut Vec<Row>, names: &[String]) {
+    let Some(own) = rows[0].place.clone() else { return };
+    let places: Vec<_> = rows.iter().filter_map(|it| it.place.clone()).collect();
+    for name in absent_members(&own, &places, names) {
+        rows.push(Row::new(&name, State::Critical, format!("It does not answer: {ABSENT}")));
+    }
+    for row in rows {
+        row.is_unrelated = own.unrelated.contains(&row.datacenter);
+        if let Some(place) = &row.place
+            && places.iter().any(|it| place.has_rebuilt_primary(it))
+        {
+            let problem = federation::rebuilt_text(&place.primary);
+            row.state = State::Critical;
+            row.headline = format!("{problem}. Run `tribune datacenter promote -force`.");
+        }
+    }
 }
 
 pub(super) fn print(rows: &[Row], terminal: &mut Terminal<'_>) {
@@ -96,6 +118,11 @@ impl State {
 }
 
 impl Row {
+    /// Its state for the exit code.
+    pub(super) fn counted_state(&self) -> State {
+        if self.is_unrelated && self.state == State::Unknown { State::Ok } else { self.state }
+    }
+
     fn of_other(client: &Client, name: &str, own: &Summary) -> Self {
         let summary = match ask_servers(client, &[("dc", name)]).map(Summary::deserialize) {
             Ok(Ok(summary)) => summary,
@@ -115,7 +142,8 @@ impl Row {
 
     fn new(name: &str, state: State, headline: String) -> Self {
         let datacenter = name.to_owned();
-        Self { datacenter, state, headline, has_leader: None, leader: None, place: None }
+        let (has_leader, leader, place) = (None, None, None);
+        Self { datacenter, state, is_unrelated: false, headline, has_leader, leader, place }
     }
 
     fn of_summary(name: &str, summary: &Summary) -> Self {

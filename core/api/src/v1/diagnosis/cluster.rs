@@ -450,7 +450,8 @@ fn members(stats: &Stats) -> Vec<Finding> {
         let problem =
             format!("No server of the datacenter {name} answers, so requests for it fail.");
         let advice = "Check its servers, and that ports.serf_wan is open between the datacenters. If it no longer \
-                      exists, remove each of its servers with `tribune force-leave -wan -prune NAME.DATACENTER`.";
+                      exists, run `tribune datacenter retire NAME`, or without a record of the federation \
+                      `tribune force-leave -wan -prune NAME.DATACENTER` for each of its servers.";
         findings.push(Warning.finding("datacenter_down", name, problem, advice));
     }
     findings

@@ -16,7 +16,7 @@ use tribune_state::Snapshot;
 use tribune_state::acl::{AuthMethod, Body, Kind, Row};
 use tribune_state::federation::{self, Command, Epoch, Lineage, Member, Name, Page};
 
-use super::Query;
+use super::{Query, rebuilt_text};
 use crate::evaluate::Answer;
 use crate::plan::{Context, Read, Write, WriteAnswer};
 use crate::v1::acl::AgentToken;
@@ -112,6 +112,31 @@ impl PageRequest {
         let epoch = state.federation().map(|it| it.epoch().clone());
         let (from, token) = (context.datacenter.clone(), own_token(context));
         Self { from, token, epoch, after, wait, member: None }
+    }
+
+    /// Checks that the caller [is trusted](is_trusted).
+    ///
+    /// # Errors
+    ///
+    /// It is not, for the reason that its operator has to act on.
+    pub fn check(&self, state: &Snapshot, context: &Context, now: WallTime) -> Result<(), Error> {
+        let Self { from, token, epoch, .. } = self;
+        if is_trusted(from, *token, state, context, now) {
+            return Ok(());
+        }
+        let is_replaced = |it: &Epoch| {
+            it.primary.datacenter == context.datacenter
+                && state.founded().is_some_and(|own| own != it.primary.founded)
+        };
+        Err(if state.is_retired(from) {
+            Error::Retired(from.clone())
+        } else if epoch.as_ref().is_some_and(is_replaced) {
+            Error::Refused(rebuilt_text(&context.datacenter))
+        } else {
+            Error::Denied(format!(
+                "acl.tokens.replication of {from} is not valid, or lacks acl:read"
+            ))
+        })
     }
 
     /// The write that registers the caller, if this is its primary, and that changes its row. The caller must have copied

@@ -4,8 +4,14 @@
 //! repeated. A forced one promotes the datacenter with the newest copy, which then hands over like any primary.
 
 use tribune_base::bug;
+use tribune_state::federation::retired_text;
 
-use super::Status;
+use super::{Status, rebuilt_text};
+
+/// How a primary with empty servers gets the tokens again. Without them, it trusts no other datacenter.
+pub const REBUILT_REMEDY: &str = "Restore its backup, and then run `tribune datacenter promote -force` for it. Without a \
+                                  backup, promote another datacenter with -force, and then name that one as \
+                                  primary_datacenter on the rebuilt servers";
 
 /// A promotion in progress.
 #[derive(Clone, Debug)]
@@ -62,6 +68,12 @@ pub enum Step {
 }
 
 impl Step {
+    /// Whether a datacenter that has refused a step with this text will go on doing so, until an operator acts.
+    pub fn is_final_refusal(text: &str) -> bool {
+        let parts = ["does not support the format", "has never copied the tokens", "is retired"];
+        parts.iter().any(|it| text.contains(it))
+    }
+
     /// The path and the parameters of the `PUT` that takes the step, if it is a request.
     pub fn request(&self) -> Option<(String, String)> {
         let (path, query) = match self {
@@ -90,13 +102,30 @@ impl Promotion {
     /// The next step, by the reports of all datacenters.
     pub fn next(&mut self, reports: &[Report]) -> Step {
         let name = &self.target;
-        let target = match reports.iter().find(|it| it.datacenter == *name).map(|it| &it.status) {
+        let target = reports.iter().find(|it| it.datacenter == *name).map(|it| &it.status);
+        let mut members: Vec<_> = reports.iter().filter_map(|it| it.status.as_ref().ok()).collect();
+        if let Some(Ok(target)) = target {
+            let is_retired =
+                |it: &Status| it.datacenter != *name && target.retired.contains(&it.datacenter);
+            members.retain(|it| it.is_related(target) && !is_retired(it));
+        }
+        let retired: Vec<_> = members.iter().copied().flat_map(|it| &it.retired).collect();
+        // A retired datacenter may know that only from the refusals of the others.
+        let text = retired_text(name);
+        let is_refused = |it: &Report| it.status.as_ref().is_err_and(|it| it.contains(&text));
+        let target = match target {
+            _ if retired.contains(&name) || reports.iter().any(is_refused) => {
+                return Step::Refuse(format!(
+                    "{text}. First run `tribune datacenter retire -undo {name}`"
+                ));
+            }
             Some(Ok(status)) => status,
             Some(Err(error)) => return Step::Wait(format!("{name} does not answer: {error}")),
-            None => return Step::Refuse(format!("There is no datacenter {name}")),
+            None => {
+                return Step::Refuse(format!("There is no datacenter {name} in this federation"));
+            }
         };
-        let answers = reports.iter().filter_map(|it| it.status.as_ref().ok());
-        let members: Vec<_> = answers.filter(|it| it.is_related(target)).collect();
+        members.retain(|it| !retired.contains(&&it.datacenter));
         if !target.has_acl && members.iter().any(|it| it.has_acl) {
             return Step::Refuse(format!(
                 "{name} has no access control, unlike the other datacenters"
@@ -113,6 +142,13 @@ impl Promotion {
             return self.force(&side, format!("{a} and {b} both have the epoch {epoch}"));
         }
         let designated = if epoch == 0 { target } else { side[0] };
+        // It could not follow the datacenter that would be promoted in its place.
+        if designated.has_rebuilt_primary(target) && target.epoch == 0 && target.has_acl {
+            let text = rebuilt_text(name);
+            return Step::Refuse(format!(
+                "{text}, and follows no other datacenter. {REBUILT_REMEDY}"
+            ));
+        }
         let primary = side.iter().find(|it| {
             it.datacenter == designated.primary && (epoch == 0 || it.founded == it.primary_founded)
         });
@@ -181,9 +217,7 @@ fn why_no_primary(status: &Status, reports: &[Report]) -> String {
         Some(Err(error)) => format!("The primary datacenter {name} does not answer: {error}"),
         None => format!("The primary datacenter {name} is not in the WAN pool"),
         Some(Ok(it)) if status.epoch == 0 => format!("{name} follows {} itself", it.primary),
-        Some(Ok(it)) if it.founded != status.primary_founded => {
-            format!("The primary datacenter {name} was rebuilt")
-        }
+        Some(Ok(it)) if status.has_rebuilt_primary(it) => rebuilt_text(name),
         Some(Ok(_)) => format!("{name} lacks changes that no datacenter can give it"),
     }
 }

@@ -8,6 +8,7 @@ use tribune_state::federation::{Federation, Standing};
 use super::relatives;
 use crate::plan::Context;
 use crate::traffic::period_text;
+use crate::v1::coordinate::Coordinates;
 
 /// The answer of `/v1/federation/status`. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -50,6 +51,12 @@ pub struct Status {
     pub folders: Vec<String>,
     /// The datacenters that are drained.
     pub draining: Vec<String>,
+    /// The datacenters that take part and are not retired, itself included.
+    pub members: Vec<String>,
+    /// The datacenters that are retired.
+    pub retired: Vec<String>,
+    /// The datacenters in the WAN pool whose servers announce that they belong to another federation.
+    pub unrelated: Vec<String>,
     /// The number of lost changes here.
     pub lost: usize,
 }
@@ -69,6 +76,8 @@ impl Status {
             has_copy: primary.is_some() && (state.federation().is_some() || context.acl.is_on()),
             copied: acl.copied.0.0,
             is_complete: true,
+            members: members(state, context),
+            retired: state.retired_names().map(str::to_owned).collect(),
             confirmed: Some(acl.copied.1.0).filter(|it| *it != 0),
             ..Self::default()
         };
@@ -92,6 +101,30 @@ impl Status {
             status.error = Some(error.clone());
         }
         status
+    }
+
+    /// Adds what the WAN pool says.
+    pub(super) fn with_pool(mut self, pool: &Coordinates) -> Self {
+        for it in &pool.datacenters {
+            let name = it.name.to_string();
+            let is_related = self.members.contains(&name)
+                || self.relatives.iter().any(|primary| it.primaries.contains(primary));
+            if !it.primaries.is_empty() && !is_related {
+                self.unrelated.push(name);
+            }
+        }
+        self
+    }
+
+    /// The members that are not among these datacenters. A server that has restarted does not know one that is down.
+    pub fn absent(&self, known: &[impl AsRef<str>]) -> Vec<String> {
+        let is_absent = |name: &&String| known.iter().all(|it| it.as_ref() != name.as_str());
+        self.members.iter().filter(is_absent).cloned().collect()
+    }
+
+    /// Whether `other` has the name of its primary, but is another cluster.
+    pub fn has_rebuilt_primary(&self, other: &Self) -> bool {
+        self.epoch != 0 && other.datacenter == self.primary && other.founded != self.primary_founded
     }
 
     /// Its role, for people.
@@ -134,6 +167,19 @@ impl Status {
         let key = |it: &Self| (it.epoch, it.epoch_began, it.primary_founded);
         key(self) == key(other) && (self.epoch == 0 || self.primary == other.primary)
     }
+}
+
+/// The datacenters that take part and are not retired. Without a record, only this one and its primary are known to.
+pub(super) fn members(state: &Snapshot, context: &Context) -> Vec<String> {
+    let configured = || context.acl.primary.as_deref().into_iter().collect();
+    let mut names = state.federation().map_or_else(configured, Federation::member_names);
+    names.insert(&context.datacenter);
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// That the cluster of the primary no longer exists.
+pub fn rebuilt_text(primary: &str) -> String {
+    format!("The primary datacenter {primary} was rebuilt")
 }
 
 /// The names of the drained datacenters.

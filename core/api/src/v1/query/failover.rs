@@ -6,8 +6,8 @@
 //!             └────────────────────┘
 //! ```
 //!
-//! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
-//! instances. Headers name both, because a server that has restarted does not know a datacenter that is down.
+//! Unknown and retired datacenters are skipped. A datacenter that does not answer counts as one without
+//! instances. Headers name those and the unknown ones, because a server that has restarted does not know a datacenter that is down.
 //! If none has healthy instances, the client gets the failed ones that its own datacenter keeps, or else those of the
 //! first other one that keeps some. A datacenter returns these only for rules without failover, so it is asked again.
 //!
@@ -57,6 +57,8 @@ pub struct Failover {
     unreachable: Vec<Arc<str>>,
     /// All other datacenters that are known.
     others: Vec<Arc<str>>,
+    /// The retired ones. They count as known, so that no client agent repeats their instances.
+    retired: Vec<Arc<str>>,
     /// The limit on the response.
     limit: Limit,
 }
@@ -103,6 +105,7 @@ impl Failover {
             (1..=64).contains(&name.len())
                 && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
                 && coordinates.datacenters.iter().all(|it| *it.name != ***name)
+                && !snapshot.snapshot().is_retired(name)
         };
         let unknown = query.service.failover.datacenters.iter().flatten().filter(is_unknown);
         let is_healthy =
@@ -130,6 +133,7 @@ impl Failover {
             wants_kept: false,
             unreachable: unknown.take(64).map(|it| it.as_str().into()).collect(),
             others,
+            retired: snapshot.snapshot().retired_names().map(Arc::from).collect(),
             limit: Limits::default().answer,
         })
     }
@@ -224,7 +228,7 @@ impl Failover {
             headers.push((UNREACHABLE, self.unreachable.join(",")));
         }
         if (self.others.len() as u64) < self.query.service.failover.nearest_n {
-            headers.push((KNOWN, self.others.join(",")));
+            headers.push((KNOWN, [&self.others[..], &self.retired[..]].concat().join(",")));
         }
         headers
     }

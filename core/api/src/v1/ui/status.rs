@@ -38,7 +38,9 @@ pub(super) fn page(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> Re
         text,
         link: details.link(&frame.links),
     };
+    let known = cx.coordinates.datacenter_names(cx.context);
     let page = page::Status {
+        absent: federation::Status::of(&view.snapshot, cx.context, view.time).absent(&known),
         all_is_well: status.severity().is_none().then(|| status.headline()),
         problems: status.problems.iter().map(problem).collect(),
         omitted: status.omitted,

@@ -47,7 +47,7 @@ pub(super) async fn other_datacenters(
     terminal: &mut Terminal<'_>,
 ) -> Result<Vec<String>, Failure> {
     let own = match folder_status(api, folder).await {
-        Ok(Some(status)) => status.datacenter,
+        Ok(Some(status)) => status,
         Ok(None) => return Ok(Vec::new()),
         // A proxy or `block_endpoints` may let only known requests pass.
         Err(Failure::Refusal(why)) => {
@@ -57,9 +57,11 @@ pub(super) async fn other_datacenters(
         Err(outage @ Failure::Outage(_)) => return Err(outage),
     };
     let reply = BlockingQuery::new(api, "/v1/catalog/datacenters", &[]).next().await;
-    let all: Vec<String> =
+    let mut all: BTreeSet<String> =
         reply.and_then(|it| it.json()).map_err(|it| reading("the datacenters", it.into()))?;
-    Ok(all.into_iter().filter(|it| *it != own).collect())
+    // The WAN pool may lack a member that is down.
+    all.extend(own.members);
+    Ok(all.into_iter().filter(|it| *it != own.datacenter && !own.unrelated.contains(it)).collect())
 }
 
 impl Copy {

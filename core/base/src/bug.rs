@@ -460,7 +460,7 @@ catalogue! {
     F15 "the primary checks the `cas` of another datacenter against its newest version" Planted;
     F16 "a global write counts as refused if its response comes before its copy" Planted;
     F17 "a global write fails if the primary has just handed over" Planted;
-    F18 "a datacenter forgets a deletion beyond a fork if the next primary lacks the row too" Planted;
+    F18 "a datacenter forgets a change beyond a fork if the next primary has the same content" Planted;
     F19 "a retired datacenter is still trusted" Planted;
     F20 "a datacenter does not register" Planted;
 

@@ -163,10 +163,10 @@ pub(crate) struct PossibleLoss {
     is_certain: bool,
 }
 
-/// A deletion beyond a fork that is not lost so far, because the primary of this epoch lacks the row too. Another datacenter
-/// may have copied the row before its deletion, and may win a later epoch.
+/// A change beyond a fork that is not lost so far, because the primary of this epoch has the same content, or lacks the row too.
+/// Another datacenter may have copied the content before that change, and may win a later epoch.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
-pub(crate) struct MatchedDeletion {
+pub(crate) struct MatchedChange {
     #[n(0)]
     loss: PossibleLoss,
     #[n(1)]
@@ -223,7 +223,7 @@ pub(crate) enum Record {
     #[n(6)]
     Lost(#[n(0)] Box<LostId>, #[n(1)] Box<Lost>),
     #[n(7)]
-    Matched(#[n(0)] Name, #[n(1)] MatchedDeletion),
+    Matched(#[n(0)] Name, #[n(1)] MatchedChange),
     #[n(8)]
     Member(#[n(0)] String, #[n(1)] Member),
 }
@@ -247,8 +247,8 @@ pub struct Federation {
     /// Invariant: none has a version.
     unconfirmed: Tree<Name, Option<PossibleLoss>>,
     lost: size::Rows<LostId, Lost>,
-    /// Each stays until its row is created again, or this datacenter follows a lineage without its epoch.
-    matched: Tree<Name, MatchedDeletion>,
+    /// Each stays until its row changes, or this datacenter follows a lineage without its epoch.
+    matched: Tree<Name, MatchedChange>,
 }
 
 impl Federation {
@@ -438,8 +438,8 @@ impl table::Table for Table {
         for (id, lost) in federation.lost() {
             out(Record::Lost(id.clone().into(), lost.clone().into()));
         }
-        for (name, deletion) in federation.matched.iter() {
-            out(Record::Matched(name.clone(), *deletion));
+        for (name, change) in federation.matched.iter() {
+            out(Record::Matched(name.clone(), *change));
         }
     }
 

@@ -25,7 +25,7 @@
 //! 2. Return the new number from [`Table::format`](crate::table::Table::format) for the commands concerned.
 //! 3. Save new records and fields only in a state of that format. A backup that has any needs the format too.
 //! 4. A duty of the leader proposes such a command only when all servers support its format.
-//! 5. Add the bytes to `tests/formats.rs`, and a data directory to the process tests in `released.rs`.
+//! 5. Add the bytes to `tests/formats/`, and a data directory to the process tests in `released.rs`.
 
 pub(crate) mod fields;
 pub mod zero;

@@ -42,7 +42,7 @@
 //! 3. If clients write its rows, add a [`restore::Part`] for them. Backups contain all tables, but a restore
 //!    writes only those parts.
 //! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
-//!    new cases to `tests/formats.rs`. `UPDATE_GOLDEN=1 cargo test -p tribune-state --test formats` records
+//!    new cases to `tests/formats/`. `UPDATE_GOLDEN=1 cargo test -p tribune-state --test formats` records
 //!    their bytes.
 //! 5. Give its commands a new [`mod@format`], so that servers can be upgraded one at a time.
 //!

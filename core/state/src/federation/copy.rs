@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use tribune_base::{bug, cbor};
 
 use super::{
-    Checkpoint, Content, Epoch, Federation, Lost, LostId, MatchedDeletion, Name, Position,
+    Checkpoint, Content, Epoch, Federation, Lost, LostId, MatchedChange, Name, Position,
     PossibleLoss, Standing, Version, touch,
 };
 use crate::acl::{self, Body, RowKey};
@@ -194,14 +194,19 @@ impl Writer {
         let federation = tx.state.federation.get_mut();
         federation.forget_lost(name, content);
         let loss = loss.filter(|it| !is_superseded(it));
-        if content.is_some() {
+        let is_equivalent = Content::is_equivalent(own.as_ref(), content);
+        // The version of a later change by the primary stands for the row.
+        let is_earlier = |loss: &PossibleLoss| {
+            loss.is_certain && update.is_some_and(|it| it.version.number <= loss.fork)
+        };
+        if !is_equivalent {
             federation.matched.remove(name);
-        } else if let Some(loss) = loss.filter(|_| own.is_none()) {
+        } else if let Some(loss) = loss.filter(|it| own.is_none() || is_earlier(it)) {
             let epoch = federation.epoch().number;
-            federation.matched.insert(name.clone(), MatchedDeletion { loss, epoch });
+            federation.matched.insert(name.clone(), MatchedChange { loss, epoch });
         }
         if let Some(PossibleLoss { fork, at, .. }) = loss
-            && (!Content::is_equivalent(own.as_ref(), content) || bug!(F11))
+            && (!is_equivalent || bug!(F11))
             && ![own.as_ref(), content].into_iter().flatten().any(|it| has_expired(it, tx))
         {
             let id = LostId { name: name.clone(), index: tx.effects.at };

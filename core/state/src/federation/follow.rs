@@ -7,7 +7,7 @@
 //! | none, and has copied at least as far as that primary | if that primary has not changed it since |
 //! | none, and its rows come from a cluster that the lineage does not name | always |
 //!
-//! So is each `MatchedDeletion` whose epoch the lineage lacks.
+//! So is each `MatchedChange` whose epoch the lineage lacks.
 
 use std::mem;
 
@@ -36,7 +36,7 @@ pub(super) fn follow(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage
         None => join(tx, configured, lineage),
     }
     let federation = tx.state.federation.get_mut();
-    federation.recheck_matched_deletions(lineage);
+    federation.recheck_matched_changes(lineage);
     federation.position.lineage = lineage.clone();
     touch(tx);
     Reply::Done
@@ -58,8 +58,8 @@ impl Federation {
         self.position.known = known;
     }
 
-    /// Compares the deletions again that have matched a primary whose epoch the next lineage lacks.
-    fn recheck_matched_deletions(&mut self, next: &Lineage) {
+    /// Compares the changes again that have matched a primary whose epoch the next lineage lacks.
+    fn recheck_matched_changes(&mut self, next: &Lineage) {
         let common = self.position.lineage.epochs().iter().zip(next.epochs());
         let common = common.take_while(|(a, b)| a == b).last().map_or(0, |it| it.0.number);
         let due = self.matched.iter().filter(|it| common < it.1.epoch);

@@ -116,12 +116,14 @@ impl Federation {
             |it: &&Name| matches!(it, Name::Key(key) if key.starts_with(folder.as_bytes()));
         let numbered = self.versions.names_from(&first).take_while(is_inside);
         let unconfirmed = self.unconfirmed.range(&first..).map(|it| it.0).take_while(is_inside);
-        let names: Vec<_> = numbered.chain(unconfirmed).cloned().collect();
+        let matched = self.matched.range(&first..).map(|it| it.0).take_while(is_inside);
+        let names: Vec<_> = numbered.chain(unconfirmed).chain(matched).cloned().collect();
         for name in names {
             // During a comparison, a lost folder can lie inside of another one.
             if !matches!(&name, Name::Key(key) if self.shares(key)) {
                 self.versions.remove(&name);
                 self.unconfirmed.remove(&name);
+                self.matched.remove(&name);
             }
         }
     }

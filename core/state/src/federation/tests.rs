@@ -407,3 +407,43 @@ fn the_primary_that_has_matched_a_revocation_supersedes_it() {
     one.copy(&two);
     assert!(one.lost().is_empty());
 }
+
+/// The first datacenter has changed a key and changed it back alone, and follows the second. The third has the value in between.
+fn after_a_matched_write() -> [Datacenter; 3] {
+    let [mut one, mut two, mut three] = federation();
+    one.set("g/a", "2").unwrap();
+    three.copy(&one);
+    one.set("g/a", "1").unwrap();
+    two.take_over(2).unwrap();
+    one.copy(&two);
+    assert!(one.lost().is_empty());
+    [one, two, three]
+}
+
+#[test]
+fn a_matched_write_is_listed_if_another_primary_wins() {
+    let [mut one, _, mut three] = after_a_matched_write();
+    three.take_over(3).unwrap();
+    one.copy(&three);
+    assert_eq!(one.lost(), ["+g/a=1"]);
+}
+
+#[test]
+fn a_later_write_supersedes_a_matched_one() {
+    let [mut one, mut two, mut three] = after_a_matched_write();
+    two.set("g/a", "3").unwrap();
+    one.copy(&two);
+    assert!(one.lost().is_empty());
+    three.take_over(3).unwrap();
+    one.copy(&three);
+    assert_eq!(one.lost(), ["+g/a=3"]);
+}
+
+#[test]
+fn a_matched_write_is_forgotten_with_its_folder() {
+    let [mut one, mut two, _] = after_a_matched_write();
+    assert!(!one.record().matched.is_empty());
+    two.apply(Command::Unshare("g/".into())).unwrap();
+    one.copy(&two);
+    assert!(one.record().matched.is_empty());
+}

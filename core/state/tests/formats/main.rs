@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)] // The whole file is a test.
 
+mod federation;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -334,80 +336,6 @@ fn fifth_format(line: &mut impl FnMut(&str, &[u8])) {
     assert_eq!(store.view().to_backup().format(), Format::FIRST);
 }
 
-/// The record of a federation, in an old primary with a lost change and a comparison in progress.
-fn federation(line: &mut impl FnMut(&str, &[u8])) {
-    use tribune_state::federation::{Cluster, Command as Record, Configured, Standing};
-    let configured = |name: &str| Box::new(Configured { datacenter: name.into(), primary: None });
-    let set = |key: &'static str| kv::Command::Set { key: key.into(), value: "1".into(), flags: 2 };
-    let copy = |to: &Store, from: &Store| {
-        let cursor = to.view().federation().unwrap().position().cursor;
-        Record::Copy(from.view().page_after(cursor).unwrap().into())
-    };
-    let follow = |name, from: &Store| {
-        Record::Follow(
-            configured(name),
-            from.view().federation().unwrap().position().lineage.clone(),
-        )
-    };
-    let mut apply = |store: &mut Store, name: &str, entry: Entry| {
-        let entry = Entry { stamp: WallTime(9), ..entry };
-        line(name, &entry.encode());
-        assert!(
-            store.apply(store.index().next(), &entry).outcomes.iter().all(Result::is_ok),
-            "{name}"
-        );
-        assert_eq!(Store::restore(store.view().to_chunks()).unwrap(), *store);
-    };
-    let (mut one, mut two) = (Store::default(), Store::default());
-    apply(&mut one, "begin federation", Record::Begin(configured("dc1")).into());
-    apply(&mut one, "share folder", Record::Share("a/".into()).into());
-    apply(&mut one, "drain", Record::SetStanding("dc3".into(), Standing::Draining).into());
-    apply(&mut one, "shared key", set("a/1").into());
-    apply(&mut two, "key before its folder is shared", set("a/own").into());
-    apply(&mut two, "follow lineage", follow("dc2", &one).into());
-    let page = copy(&two, &one);
-    apply(&mut two, "copy page", page.into());
-    let with_lost_change = two.view().to_chunks().concat();
-    let id = two.view().federation().unwrap().lost().next().unwrap().0.clone();
-    apply(&mut two, "discard lost change", Record::Discard(id.into()).into());
-    apply(&mut two, "take over", Record::TakeOver(configured("dc2"), 2).into());
-    apply(&mut two, "unshare folder", Record::Unshare("a/".into()).into());
-    let epoch = two.view().federation().unwrap().epoch().id();
-    apply(&mut two, "pass a write on", Record::PassOn(epoch).into());
-    let third = Cluster { datacenter: "dc3".into(), founded: WallTime(7) };
-    apply(&mut two, "hand over", Record::HandOver(third.into(), 3).into());
-    apply(&mut one, "shared key beyond the fork", set("a/2").into());
-    apply(&mut one, "follow forced lineage", follow("dc1", &two).into());
-    line("snapshot with a lost change", &with_lost_change);
-    line("snapshot with unconfirmed rows", &one.view().to_chunks().concat());
-    assert_eq!(
-        (one.view().format(), one.view().to_backup().format()),
-        (Format::FIFTH, Format::FIRST)
-    );
-}
-
-fn global_auth_method(line: &mut impl FnMut(&str, &[u8])) {
-    use tribune_state::acl::{self, AuthMethod, BindingRule, Body, GlobalMethod, Row, Token};
-    let global = Some(GlobalMethod { credential_set: Some(WallTime(9)) });
-    let method = Body::AuthMethod(AuthMethod { global, ..AuthMethod::default() });
-    let global_method = Some(Uuid(7));
-    let rule = BindingRule { auth_method: "m".into(), global_method, ..BindingRule::default() };
-    let token = Token { auth_method: "m".into(), global_method, ..Token::default() };
-    let mut store = Store::default();
-    for row in [
-        Row { name: "m".into(), ..Row::new(Uuid(7), "", method) },
-        Row::new(Uuid(8), "", Body::BindingRule(rule)),
-        Row::new(Uuid(9), "", Body::Token(token)),
-    ] {
-        let entry = Entry::from(acl::Command::Create(row.into()));
-        assert_eq!(entry.format(), Format::FIFTH);
-        assert!(store.apply(store.index().next(), &entry).outcomes[0].is_ok());
-    }
-    let backup = store.view().to_backup();
-    assert_eq!(backup.format(), Format::FIFTH);
-    line("backup with a global auth method", &backup.to_chunks().concat());
-}
-
 fn single_sign_on(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::acl::{self, AuthMethod, Body, Row, Token};
     use tribune_state::kv_history::{self, Keys, Rule};
@@ -693,8 +621,10 @@ fn formats_keep_their_bytes() {
     third_format(&mut line);
     fourth_format(&mut line);
     fifth_format(&mut line);
-    federation(&mut line);
-    global_auth_method(&mut line);
+    federation::record(&mut line);
+    federation::members(&mut line);
+    federation::matched_changes(&mut line);
+    federation::global_auth_method(&mut line);
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);

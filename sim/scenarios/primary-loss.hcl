@@ -17,6 +17,7 @@ action { share = "config/" }
 client "deployer" { on = "dc1-n2", write = "config/releases/", interval = "500ms" }
 client "security" { on = "dc1-n3", revoke = 20, interval = "1s" }
 client "remote" { on = "dc3-n1", write = "config/version", interval = "500ms" }
+client "job" { on = "dc3-n1", login = "ci", interval = "1s" }
 client "monitor" { on = "dc3-n1", status = "dc3" }
 
 fault { isolate = "dc1", at = "5s", for = "5s" }
@@ -30,3 +31,6 @@ expect "security" { lost_at_most = "15s" }
 # dc3 copies from dc2, and writes there, before dc1 is back.
 expect "remote" { failed_at_most = "35s" }
 expect "monitor" { lag_at_most = "35s" }
+
+# Each datacenter handles the logins with a global auth method by itself.
+expect "job" { failed_at_most = "0s" }

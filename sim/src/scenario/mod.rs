@@ -101,10 +101,10 @@ impl Scenario {
             let unused =
                 |it: &Policy| (format!("policy {}, without access control", it.name), it.line);
             settings.left_out.extend(workload.policies.iter().map(unused));
-            if let Some(it) =
-                workload.clients.iter().find(|it| matches!(it.action, Action::Revoke(_)))
-            {
-                return Err(Mistake::at(it.line, "revoke needs access control"));
+            for client in &workload.clients {
+                if matches!(client.action, Action::Revoke(_) | Action::Login(_)) {
+                    return Err(Mistake::at(client.line, "this client needs access control"));
+                }
             }
         }
         let mut faults = Vec::new();

@@ -16,6 +16,7 @@ pub(super) enum Operation {
     },
     Share(String),
     Drain(usize),
+    Retire(usize),
     Backup(usize),
     /// Restores the last backup of this datacenter.
     Restore(usize),
@@ -49,6 +50,7 @@ pub(super) fn read_actions(
             Operation::Promote { .. }
             | Operation::Share(_)
             | Operation::Drain(_)
+            | Operation::Retire(_)
             | Operation::Restore(_) => {}
         }
         faults.push(Fault {
@@ -69,7 +71,7 @@ pub(super) fn read_actions(
 impl Operation {
     fn read(block: &Block<'_>, topology: &Topology) -> Result<Self, Mistake> {
         const COMMON: [&str; 2] = ["at", "after"];
-        const VERBS: [&str; 5] = ["promote", "share", "drain", "backup", "restore"];
+        const VERBS: [&str; 6] = ["promote", "share", "drain", "retire", "backup", "restore"];
         block.allow(&[&VERBS[..], &COMMON, &["on", "force"]].concat())?;
         let verb = block.one_of(&VERBS)?;
         let options: &[&str] = if verb == "promote" { &["on", "force"] } else { &["on"] };
@@ -79,6 +81,10 @@ impl Operation {
         Ok(match verb {
             "promote" => Self::Promote { target: datacenter()?, may_force: block.flag("force")? },
             "drain" => Self::Drain(datacenter()?),
+            "retire" if topology.datacenters.len() == 1 => {
+                return Err(block.mistake(verb, "needs another datacenter"));
+            }
+            "retire" => Self::Retire(datacenter()?),
             "backup" => Self::Backup(datacenter()?),
             "restore" => Self::Restore(datacenter()?),
             _ if is_key(subject) && subject.ends_with('/') => Self::Share(subject.to_owned()),
@@ -94,6 +100,7 @@ impl Operation {
             | Self::Backup(it)
             | Self::Restore(it) => it,
             Self::Share(_) => 0,
+            Self::Retire(it) => usize::from(it == 0),
         };
         let servers: Machines = topology.servers(datacenter).collect();
         if !block.has("on") {
@@ -116,6 +123,7 @@ impl Operation {
             Self::Promote { target, .. } => format!("forced promotion of {}", name(target)),
             Self::Share(folder) => format!("sharing of {folder}"),
             Self::Drain(it) => format!("drain of {}", name(it)),
+            Self::Retire(it) => format!("retirement of {}", name(it)),
             Self::Backup(it) => format!("backup of {}", name(it)),
             Self::Restore(it) => format!("restore of {}", name(it)),
         }

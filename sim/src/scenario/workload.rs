@@ -70,6 +70,8 @@ pub(super) enum Action {
     Write(String),
     /// This number of tokens.
     Revoke(usize),
+    /// With the global auth method of this name.
+    Login(String),
     /// Of this datacenter.
     Status(usize),
     Lock {
@@ -150,6 +152,7 @@ impl Workload {
             Action::Write(key) if key.ends_with('/') => format!("creates keys in {key}"),
             Action::Write(key) => format!("writes {key}"),
             Action::Revoke(count) => format!("revokes {count} tokens"),
+            Action::Login(method) => format!("logs in with {method}"),
             Action::Status(it) => format!("asks for the status of {}", topology.datacenters[*it]),
             Action::Lock { key, .. } => format!("contends for the lock {key}"),
         };
@@ -203,12 +206,17 @@ impl Workload {
         topology: &Topology,
     ) -> Result<(), Mistake> {
         const COMMON: [&str; 3] = ["on", "datacenter", "policy"];
-        const ACTIONS: [&str; 7] = ["lookup", "query", "read", "write", "lock", "revoke", "status"];
+        const ACTIONS: [&str; 8] =
+            ["lookup", "query", "read", "write", "lock", "revoke", "login", "status"];
         const OPTIONS: [&str; 6] = ["mode", "watch", "interval", "timeout", "ttl", "lock_delay"];
         block.allow(&[&COMMON[..], &ACTIONS, &OPTIONS].concat())?;
         let verb = block.one_of(&ACTIONS)?;
         let (action, options) = self.read_action(verb, block, topology)?;
-        let common = if verb == "status" { &COMMON[..1] } else { &COMMON };
+        let common = match verb {
+            "status" => &COMMON[..1],
+            "login" => &COMMON[..2],
+            _ => &COMMON,
+        };
         block.allow(&[common, &[verb], options].concat())?;
         let watches = block.flag("watch")?;
         let has_dns = matches!(action, Action::Lookup(_) | Action::Query(_)) && !watches;
@@ -272,6 +280,10 @@ impl Workload {
                     position(subject, self.queries.iter().map(|it| it.name.as_str()), line)?;
                 (Action::Query(query), &["mode", "interval", "timeout"])
             }
+            "login" if !is_key(subject) || subject.contains(['/', '.']) => {
+                return Err(block.mistake(verb, "must be a name of letters, digits, _ and -"));
+            }
+            "login" => (Action::Login(key), &["interval", "timeout"]),
             "status" => {
                 let datacenter = position(subject, topology.datacenter_names(), line)?;
                 (Action::Status(datacenter), &["interval", "timeout"])
@@ -305,7 +317,7 @@ impl Workload {
                 let cause = "needs a client that writes in a folder, such as \"config/\"";
                 return Err(block.mistake("lost_at_most", cause));
             }
-            Action::Read(_) | Action::Write(_) => &[Kind::Failed],
+            Action::Read(_) | Action::Write(_) | Action::Login(_) => &[Kind::Failed],
             Action::Revoke(_) => &[Kind::Failed, Kind::Lost],
             Action::Status(_) => &[Kind::Failed, Kind::Lag],
             Action::Lock { .. } => &[Kind::NoHolder, Kind::TwoHolders],

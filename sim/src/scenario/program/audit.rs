@@ -139,6 +139,7 @@ impl<N: Net> Programs<N> {
             | Action::Query(_)
             | Action::Read(_)
             | Action::Lock { .. }
+            | Action::Login(_)
             | Action::Status(_) => unreachable!("these clients record no changes"),
         };
         let mut rows = BTreeMap::new();

@@ -281,6 +281,7 @@ impl<N: Net> Program<N> {
         match &self.client.action {
             Action::Write(key) => self.write_repeatedly(key).await,
             Action::Revoke(count) => self.revoke(*count).await,
+            Action::Login(method) => self.log_in_repeatedly(method).await,
             Action::Status(datacenter) => self.watch_lag(*datacenter).await,
             Action::Lock { key, ttl, delay } => self.contend(key, *ttl, *delay).await,
             Action::Lookup(_) | Action::Read(_) if self.client.watches => self.watch().await,

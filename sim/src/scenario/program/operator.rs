@@ -69,6 +69,9 @@ impl<N: Net> Programs<N> {
             Operation::Drain(it) => {
                 self.put_in_primary(machine, &format!("drain/{}", names[*it])).await
             }
+            Operation::Retire(it) => {
+                self.put_in_primary(machine, &format!("retire/{}", names[*it])).await
+            }
             Operation::Backup(datacenter) => {
                 let state = self.agent(machine)?.view().snapshot.to_backup();
                 self.operator.borrow_mut().backups.insert(*datacenter, (state, self.now()));

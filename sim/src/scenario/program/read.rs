@@ -82,7 +82,11 @@ impl<N: Net> Program<N> {
                 (format!("/v1/query/{name}/execute?"), format!("{name}.query"))
             }
             Action::Read(key) => (format!("/v1/kv/{key}?raw"), String::new()),
-            Action::Write(_) | Action::Lock { .. } | Action::Revoke(_) | Action::Status(_) => {
+            Action::Write(_)
+            | Action::Lock { .. }
+            | Action::Revoke(_)
+            | Action::Login(_)
+            | Action::Status(_) => {
                 unreachable!("these clients read no instance and no key")
             }
         };

@@ -1,4 +1,6 @@
-//! Waits until a cluster has formed, and creates the policies, queries, keys and services of its scenario.
+//! Waits until a cluster has formed, and creates the policies, auth methods, queries, keys and services of its scenario.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -7,7 +9,7 @@ use tribune_base::json::items;
 use tribune_base::time::Duration;
 use tribune_io::net::Net;
 
-use super::token::accessor;
+use super::token::{ISSUER_KEY, accessor};
 use super::{Programs, port, successful, within};
 use crate::scenario::Mistake;
 use crate::scenario::operation::Folder;
@@ -23,6 +25,7 @@ impl<N: Net> Programs<N> {
         }
         self.share_folders().await?;
         self.create_tokens_to_revoke().await?;
+        self.create_auth_methods().await?;
         for datacenter in 0..topology.datacenters.len() {
             let server = topology.servers(datacenter).next().expect("a datacenter has a server");
             self.create_tokens(server).await?;
@@ -100,6 +103,40 @@ impl<N: Net> Programs<N> {
                     let body = json!({ "AccessorID": accessor(number, machine, token) });
                     self.put(server, "/v1/acl/token", body, client.line).await?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the global auth method of each client that logs in, and waits until the datacenter of that client has it.
+    async fn create_auth_methods(&self) -> Result<(), Mistake> {
+        let (topology, mut created) = (&self.scenario.topology, BTreeSet::new());
+        for client in &self.scenario.workload.clients {
+            let Action::Login(name) = &client.action else { continue };
+            for &machine in &client.machines {
+                let mut servers = topology.servers(self.datacenter_of(client, machine));
+                let server = servers.next().expect("a datacenter has a server");
+                let primary = &self.scenario.settings.configs[server].primary_datacenter;
+                if created.insert((primary, name)) {
+                    let config = json!({ "JWTValidationPubKeys": [ISSUER_KEY] });
+                    let method =
+                        json!({ "Name": name, "Type": "jwt", "Global": true, "Config": config });
+                    let rule =
+                        json!({ "AuthMethod": name, "BindType": "service", "BindName": "program" });
+                    for (path, body) in [
+                        ("federation/begin", Value::Null),
+                        ("acl/auth-method", method),
+                        ("acl/binding-rule", rule),
+                    ] {
+                        let path = format!("/v1/{path}?dc={primary}");
+                        self.put(server, &path, body, client.line).await?;
+                    }
+                }
+                let path = format!("/v1/acl/binding-rules?authmethod={name}");
+                let copied = self.until(server, &path, None, |it| !items(it).is_empty()).await;
+                copied.map_err(|it| {
+                    Mistake::at(client.line, format!("the auth method is not copied: {it}"))
+                })?;
             }
         }
         Ok(())

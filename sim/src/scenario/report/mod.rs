@@ -4,6 +4,7 @@ mod html;
 mod json;
 pub(super) mod text;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tribune_api::federation::LostChange;
@@ -134,6 +135,11 @@ impl Report {
     /// Whether all invariants hold.
     pub fn breaks_no_invariant(&self) -> bool {
         self.invariants.iter().all(|it| it.violation.is_none())
+    }
+
+    /// The kinds of the changes that the datacenters list as lost, such as `key` and `revocation`.
+    pub fn lost_kinds(&self) -> BTreeSet<&str> {
+        self.listed.iter().flatten().flat_map(|it| count_by_kind(it).into_keys()).collect()
     }
 
     /// The position of the first expectation that is not met.
@@ -281,6 +287,15 @@ impl Kind {
             Self::Off => ["off", "no power", "is without power"],
         }
     }
+}
+
+fn count_by_kind(changes: &[LostChange]) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    for change in changes {
+        let kind = if change.is_revocation { "revocation" } else { &change.kind };
+        *counts.entry(kind).or_default() += 1;
+    }
+    counts
 }
 
 /// A shorter pause does not end a period. A single correct answer would otherwise halve an outage.

@@ -1,11 +1,10 @@
 //! A report as text for a terminal.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use tribune_base::time::Duration;
 
-use super::{ActionResult, ExpectationResult, Invariant, Kind, Period, Report};
+use super::{ActionResult, ExpectationResult, Invariant, Kind, Period, Report, count_by_kind};
 use crate::scenario::Scenario;
 use crate::scenario::timeline::{Step, Timeline};
 use crate::scenario::topology::Machines;
@@ -55,12 +54,7 @@ impl Report {
                 lines.extend((!self.actions.is_empty()).then(|| format!("{name} does not answer")));
                 continue;
             };
-            let mut counts = BTreeMap::<&str, usize>::new();
-            for change in changes {
-                let kind = if change.is_revocation { "revocation" } else { &change.kind };
-                *counts.entry(kind).or_default() += 1;
-            }
-            for (kind, count) in counts {
+            for (kind, count) in count_by_kind(changes) {
                 lines.push(format!("{name}: {count} {kind}{}", if count == 1 { "" } else { "s" }));
             }
         }

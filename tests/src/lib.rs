@@ -16,6 +16,7 @@ pub mod disk;
 pub mod dns;
 pub mod docker;
 pub mod events;
+pub mod federation;
 pub mod files;
 pub mod http2;
 pub mod loop_disk;

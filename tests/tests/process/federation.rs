@@ -1,70 +1,23 @@
 //! Three secure datacenters whose primary moves.
 
+mod drill;
 mod lost;
 mod members;
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::delivery::Workplace;
+use tribune_tests::federation::{accepts, create_token, start_with, wait_for_tokens};
 
 use crate::accidents::finding;
 use crate::compat::assert_described;
 
-const ROOT: &str = "5ec2e700-0000-4000-8000-000000000000";
-const REPLICATION: &str = "5ec2e700-0000-4000-8000-000000000001";
-
 /// One server each for dc1, dc2 and dc3. The primary has no replication token.
 fn federation() -> [Agent; 3] {
-    let mut all = [1, 2, 3].map(|n| {
-        let token = if n == 1 {
-            format!("initial_management = {ROOT:?}")
-        } else {
-            format!("replication = {REPLICATION:?}")
-        };
-        let settings = format!(
-            r#"-hcl=datacenter = "dc{n}" primary_datacenter = "dc1" retry_interval_wan = "1s"
-               performance {{ raft_multiplier = 1 }} acl {{ tokens {{ {token} }} }}"#
-        );
-        let arguments = ["-server", "-bootstrap", "-secure", "-bind=127.0.0.1", &settings];
-        let mut server = Agent::prepare_as(&format!("n{n}"), &arguments);
-        server.use_https();
-        server.token = Some(ROOT.to_owned());
-        server
-    });
-    let key = all[0].dir().join("key");
-    fs::write(&key, all[0].run(&["keygen"])).unwrap();
-    let joins: Vec<_> = all.iter().map(|it| format!("-retry-join-wan={}", it.wan)).collect();
-    for server in &mut all {
-        server.arguments.extend(joins.clone());
-        server.add_argument(format!("-cluster-key-file={}", key.display()));
-        server.spawn();
-    }
-    wait_for_tokens(&all[0]);
-    all[0].run(&["acl", "policy", "create", "-name=replication", r#"-rules=acl = "read""#]);
-    all[0].run(&[
-        "acl",
-        "token",
-        "create",
-        "-policy-name=replication",
-        &format!("-secret={REPLICATION}"),
-    ]);
-    for server in &all {
-        wait_for_tokens(server);
-        eventually("all datacenters answer", || {
-            server.cli(&["datacenter", "list"]).status.success()
-        });
-    }
-    all
-}
-
-fn wait_for_tokens(server: &Agent) {
-    eventually("the server has a leader and the token", || {
-        server.try_call("GET", "/v1/acl/tokens", b"").is_ok_and(|it| it.status == 200)
-    });
+    start_with(|_, _| {})
 }
 
 fn run(server: &Agent, line: &str) -> String {
@@ -84,17 +37,6 @@ fn status(server: &Agent) -> Value {
 
 fn value(server: &Agent, key: &str) -> String {
     server.get(&format!("/v1/kv/{key}?raw")).text().to_owned()
-}
-
-fn accepts(server: &Agent, secret: &str) -> bool {
-    server.caller().with_token(secret).call("GET", "/v1/acl/token/self", b"").unwrap().status == 200
-}
-
-/// Returns the accessor and the secret.
-fn create_token(server: &Agent, description: &str) -> (String, String) {
-    let token =
-        server.put("/v1/acl/token", format!(r#"{{"Description": "{description}"}}"#)).json();
-    ["AccessorID", "SecretID"].map(|it| token[it].as_str().unwrap().to_owned()).into()
 }
 
 #[test]

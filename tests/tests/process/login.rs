@@ -12,10 +12,10 @@ use tribune_tests::web::Web;
 
 use crate::certificates::Pki;
 
-const KEY: &str = "MCowBQYDK2VwAyEANZiAauexcrCSKTBKUpHXk2ptoTrHMXRNXavX16aEJ7M=";
+pub(crate) const KEY: &str = "MCowBQYDK2VwAyEANZiAauexcrCSKTBKUpHXk2ptoTrHMXRNXavX16aEJ7M=";
 
 /// The subject `web`, signed with that key.
-const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ3ZWIiLCJpYXQiOjEsImV4cCI6OTk5OTk5OTk5OX0.\
+pub(crate) const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ3ZWIiLCJpYXQiOjEsImV4cCI6OTk5OTk5OTk5OX0.\
     eraCuqFMpb4DycIWfMVv_NvOegu9j2oNDg1vmq8RUGXbqLaIZKN4IrHd-RXwr8aAhtCQemMdNRFmQvEMWXMTBQ";
 
 const ACL: &str = r#"acl { enabled = true, default_policy = "deny"

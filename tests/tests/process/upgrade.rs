@@ -1,5 +1,7 @@
 //! Restarts, upgrades and rollbacks. `TRIBUNE_OLD_BINARY` names the old build, which `tests/build-old` makes.
 
+mod datacenters;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

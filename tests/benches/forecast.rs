@@ -1,5 +1,6 @@
 //! Runs the examples of `sim/scenarios` with real processes in network namespaces, and compares what their clients see
 //! with the simulation. It needs root. Arguments select examples. The exit code is 1 if a forecast is wrong.
+//! `TRIBUNE_ROUNDS` is the number of seeds.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -18,8 +19,8 @@ use tribune_sim::scenario::{
 };
 use tribune_sim::turmoil::tap::Tap;
 use tribune_tests::agent::{Agent, eventually, root};
+use tribune_tests::federation::ROOT;
 use tribune_tests::network::Network;
-use tribune_tests::secure::secret;
 
 /// The agents of a scenario, each in its namespace. Their links have no latency, and no check of a running agent fails.
 struct Machines {
@@ -32,7 +33,9 @@ struct Machines {
 fn main() -> ExitCode {
     let wanted: Vec<_> = env::args().skip(1).filter(|it| !it.starts_with('-')).collect();
     let mut all_agree = true;
-    for name in ["zone-loss", "failover", "lock", "replicated-keys", "three-or-five"] {
+    for name in
+        ["zone-loss", "failover", "lock", "replicated-keys", "three-or-five", "primary-loss"]
+    {
         if wanted.is_empty() || wanted.iter().any(|it| it == name) {
             println!("{name}");
             all_agree &= compare(name);
@@ -47,7 +50,7 @@ fn compare(name: &str) -> bool {
     let scenario = Rc::new(Scenario::parse(&text).unwrap());
     let timeline = Timeline::draw(&scenario, 0);
     let mut forecasts = Vec::new();
-    for seed in 0..SEEDS {
+    for seed in 0..env::var("TRIBUNE_ROUNDS").map_or(SEEDS, |it| it.parse().unwrap()) {
         // The faults keep their times, and all else follows the seed.
         let mut timeline = timeline.clone();
         timeline.seed = seed;
@@ -75,6 +78,13 @@ fn compare(name: &str) -> bool {
             );
             all_agree &= agrees;
         }
+    }
+    let (seen, simulated) = (real.lost_kinds(), forecasts[0].lost_kinds());
+    if !seen.is_empty() || !simulated.is_empty() {
+        let agrees = forecasts.iter().any(|it| it.lost_kinds() == seen);
+        let verdict = if agrees { "" } else { "  WRONG" };
+        println!("  listed as lost: {seen:?}, simulated {simulated:?}{verdict}");
+        all_agree &= agrees;
     }
     all_agree
 }
@@ -116,30 +126,33 @@ impl Machines {
         this
     }
 
+    /// All datacenters share the cluster key. As in the simulation, the management token also serves for replication.
     fn start_secure(&mut self) {
         let topology = &self.scenario.topology;
-        assert_eq!(topology.datacenters.len(), 1, "no secure example has several datacenters");
-        let (servers, clients) = self.agents.split_at_mut(topology.servers(0).count());
-        let key = servers[0].dir().join("key");
-        fs::write(&key, servers[0].run(&["keygen"])).unwrap();
-        for server in servers.iter_mut() {
+        let key = self.agents[0].dir().join("key");
+        fs::write(&key, self.agents[0].run(&["keygen"])).unwrap();
+        let tokens = format!("initial_management = {ROOT:?}, replication = {ROOT:?}");
+        for (server, _) in
+            self.agents.iter_mut().zip(&topology.machines).filter(|it| it.1.is_server)
+        {
             server.add_argument("-secure");
             server.add_argument(format!("-cluster-key-file={}", key.display()));
+            server.add_argument(format!("-hcl=acl {{ tokens {{ {tokens} }} }}"));
+            server.token = Some(ROOT.to_owned());
             server.use_https();
             server.spawn();
         }
-        eventually("there is a token", || servers[0].data().join("management.token").exists());
-        let token = secret(&servers[0], "management.token");
-        servers.iter_mut().for_each(|it| it.token = Some(token.clone()));
-        for client in clients {
+        for (number, machine) in topology.machines.iter().enumerate().filter(|it| !it.1.is_server) {
+            let server = &self.agents[topology.servers(machine.datacenter).next().unwrap()];
             let mut invitation = Vec::new();
             eventually("the cluster issues join tokens", || {
-                invitation = servers[0].cli(&["join-token", "create"]).stdout;
+                invitation = server.cli(&["join-token", "create"]).stdout;
                 !invitation.is_empty()
             });
-            let invitation = String::from_utf8(invitation).unwrap();
+            let (invitation, client) =
+                (String::from_utf8(invitation).unwrap(), &mut self.agents[number]);
             client.add_argument(format!("-join-token={}", invitation.trim()));
-            client.add_argument(format!("-hcl=acl {{ tokens {{ dns = {token:?} }} }}"));
+            client.add_argument(format!("-hcl=acl {{ tokens {{ dns = {ROOT:?} }} }}"));
             client.use_https();
             client.spawn();
         }

@@ -16,6 +16,7 @@ fn no_promotion_breaks_an_invariant() {
         "forced steps before a record",
         "planned promotions",
         "restores",
+        "retirements",
         "revoked tokens that have returned",
         "splits that were reported",
         "writes with cas",
@@ -58,6 +59,8 @@ fn each_planted_bug_of_a_federation_breaks_its_invariant() {
         (Bug::F15, "FD-11"),
         (Bug::F16, "FD-12"),
         (Bug::F17, "FD-13"),
+        (Bug::F20, "FD-14"),
+        (Bug::F19, "FD-15"),
     ];
     let mut seeds = RecordedSeeds::open("tests/seeds/federation.txt");
     for (bug, id) in cases {

@@ -158,9 +158,14 @@ impl<'a> Attempt<'a> {
             request = request.for_next(&format!("dc={}", DATACENTERS[target]));
         }
         site.note(|| format!("{row:?} in {}: {:?} to {value:?}", DATACENTERS[target], found.value));
-        let start = site.now();
+        let (start, retirement) = (site.now(), site.retirement.get());
         let answer = site.change(server, request, WRITE_MAX).await;
         let result = result_of(answer.as_ref());
+        let is_retired = retirement == site.retirement.get()
+            && retirement.is_some_and(|it| it.datacenter == self.home);
+        site.require("FD-15", !is_retired || result != WriteResult::Acknowledged, || {
+            format!("{} is retired, and has written {row:?}", DATACENTERS[self.home])
+        })?;
         let end = if result == WriteResult::Unknown { SimTime::NEVER } else { site.now() };
         let mut write = Write { value, span: Span { start, end }, result, before: None };
         let observe = |value, span, kind| {

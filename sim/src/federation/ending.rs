@@ -9,6 +9,7 @@ use tribune_base::json;
 use tribune_base::time::Duration;
 
 use super::operator::Command;
+use super::retirement::reinstate;
 use super::row::{Row, Rows, read_all};
 use super::site::{Site, WRITE_MAX, request, text_of};
 use super::{Checked, DATACENTERS};
@@ -24,6 +25,8 @@ struct Agreement {
 enum Obstacle {
     /// These two datacenters have different epochs with the highest number.
     Split(usize, usize),
+    /// All have the same rows, and these lack the registration of this datacenter.
+    Unregistered(&'static str),
     Other(String),
 }
 
@@ -64,7 +67,8 @@ pub(super) async fn finish(site: &Site) -> Checked {
 async fn work_off(site: &Site, datacenter: usize, before: &Agreement) -> Checked<Agreement> {
     let (mut expected, mut applied) = (before.rows.clone(), BTreeSet::new());
     for change in &before.lost[datacenter] {
-        let (at, request) = if site.one_in(3) || !applied.insert(&change.name) {
+        let is_retirement = change.kind == "datacenter" && change.is_revocation;
+        let (at, request) = if site.one_in(3) || is_retirement || !applied.insert(&change.name) {
             site.count("discarded changes");
             let target = format!("/v1/federation/lost/{}", change.id);
             (datacenter, request(Method::Delete, &target, Bytes::new()))
@@ -118,6 +122,10 @@ async fn await_agreement(site: &Site) -> Checked<Agreement> {
             Err(Obstacle::Split(a, b)) => {
                 format!("{} and {} differ", DATACENTERS[a], DATACENTERS[b])
             }
+            Err(Obstacle::Unregistered(name)) => {
+                site.require("FD-14", site.now() < end, || format!("{name} is no member"))?;
+                String::new()
+            }
             Err(Obstacle::Other(text)) => text,
         };
         site.require("FD-6", site.now() < end, || problem)?;
@@ -127,6 +135,10 @@ async fn await_agreement(site: &Site) -> Checked<Agreement> {
 
 async fn agreement(site: &Site) -> Checked<Result<Agreement, Obstacle>> {
     let other = |text: &str| Ok(Err(Obstacle::Other(text.to_owned())));
+    // A forced promotion can lose a reinstatement.
+    if !reinstate(site).await {
+        return other("a datacenter stays retired");
+    }
     let Some(all) = site.all_statuses().await? else {
         return other("a datacenter does not answer");
     };
@@ -140,6 +152,11 @@ async fn agreement(site: &Site) -> Checked<Result<Agreement, Obstacle>> {
     let (&[primary], true) = (&primaries[..], all.iter().all(is_equal)) else {
         return other(&format!("the statuses differ: {all:?}"));
     };
+    for record in (0..all.len()).filter_map(|it| site.record(site.server_in(it))) {
+        if let Some(name) = DATACENTERS.into_iter().find(|it| record.member(it).is_none()) {
+            return Ok(Err(Obstacle::Unregistered(name)));
+        }
+    }
     let (mut copies, mut lost) = (Vec::new(), Vec::new());
     for datacenter in 0..all.len() {
         let rows = read_all(site, site.server_in(datacenter)).await;

@@ -3,7 +3,7 @@
 //! ```text
 //!   seed ──> [ Plan ] ──> operator, faults, clients ──HTTP──> [ World ]
 //!                                    │
-//!                                    `──> [ History ] ──> the invariants FD-1 to FD-13 of sim/README.md
+//!                                    `──> [ History ] ──> the invariants FD-1 to FD-15 of sim/README.md
 //! ```
 //!
 //! The same model runs in two worlds: the agents without their shells that the accidents use, and the production driver
@@ -16,6 +16,7 @@
 //! | `row` | the requests that read and write keys and tokens |
 //! | `clients` | the writers, and the user of revoked tokens |
 //! | `operator` | promotions, drains, backups and faults |
+//! | `retirement` | a datacenter that is retired for a while |
 //! | `ending` | the agreement after the faults, and the lost changes |
 //! | `history` | all writes and reads, and the invariants about them |
 
@@ -24,6 +25,7 @@ mod ending;
 mod history;
 mod operator;
 mod plan;
+mod retirement;
 mod row;
 mod site;
 
@@ -61,7 +63,7 @@ pub(crate) trait World {
     /// Crashes these servers, starts the others, and cuts exactly the links from the first server of a pair to the second.
     fn set_faults(&mut self, stopped: &BTreeSet<usize>, cut: &BTreeSet<(usize, usize)>);
 
-    /// The state of a running server, for a backup. An archive would need a thread.
+    /// The state of a running server, for a backup or an invariant. An archive would need a thread.
     fn state(&self, server: usize) -> Option<Snapshot>;
 
     /// Adds a line to the trace.
@@ -106,6 +108,7 @@ pub fn may_show(bug: Bug, seed: u64) -> bool {
         "F01" | "F17" => plan.is_calm(),
         "F16" => !plan.is_calm(),
         "F18" => plan.operations.contains(&Operation::Split),
+        "F19" => plan.operations.contains(&Operation::Retire),
         _ => true,
     }
 }

@@ -9,6 +9,7 @@ use tribune_base::time::Duration;
 use super::clients::result_of;
 use super::history::{Span, WriteResult};
 use super::plan::Operation;
+use super::retirement::retire;
 use super::row::FOLDER;
 use super::site::{Fault, Site, WRITE_MAX, number_of, request};
 use super::{Checked, DATACENTERS, join};
@@ -38,6 +39,7 @@ pub(super) async fn operate(site: &Site) -> Checked {
         match operation {
             Operation::Promote | Operation::Repeat => promote(site, primary, *operation).await?,
             Operation::Drain => drain(site, primary).await,
+            Operation::Retire => retire(site, primary).await?,
             Operation::Restore => restore(site, primary).await?,
             Operation::Disaster => disaster(site, primary).await?,
             Operation::Abort => abort(site, primary).await?,
@@ -97,13 +99,13 @@ async fn share(site: &Site) -> Checked {
     site.require("FD-6", !site.plan.is_calm(), || "the folder does not reach all".to_owned())
 }
 
-async fn put(site: &Site, datacenter: usize, target: &str) -> bool {
+pub(super) async fn put(site: &Site, datacenter: usize, target: &str) -> bool {
     let request = request(Method::Put, target, Bytes::new());
     let answer = site.change(site.server_in(datacenter), request, STEP_MAX).await;
     answer.is_some_and(|it| it.status == 200)
 }
 
-async fn drain(site: &Site, primary: usize) {
+pub(super) async fn drain(site: &Site, primary: usize) {
     let target = format!("/v1/federation/drain/{}", DATACENTERS[site.any_datacenter()]);
     if put(site, primary, &target).await {
         site.count("drains");

@@ -34,6 +34,8 @@ pub(super) enum Operation {
     Repeat,
     /// A datacenter is drained, or used again.
     Drain,
+    /// A datacenter is retired while it runs, and reinstated.
+    Retire,
     /// A backup, which is restored some seconds later.
     Restore,
     /// The primary is lost, another datacenter is promoted by force, and the old one returns.
@@ -46,13 +48,16 @@ pub(super) enum Operation {
 
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
-        use Operation::{Abort, Disaster, Drain, Promote, Repeat, Restore, Split};
+        use Operation::{Abort, Disaster, Drain, Promote, Repeat, Restore, Retire, Split};
         let mut rng = Rng::stream(seed, "federation");
         let (kinds, has_faults): (&[Operation], _) = match rng.below(8) {
             0 => (&[Promote, Promote, Repeat, Drain], false),
-            1 | 2 => (&[Promote, Promote, Repeat, Drain, Restore], true),
+            1 | 2 => (&[Promote, Promote, Repeat, Drain, Restore, Retire], true),
             3 => (&[Disaster], rng.chance(1, 2)),
-            _ => (&[Promote, Repeat, Drain, Restore, Disaster, Abort, Split], rng.chance(2, 3)),
+            _ => (
+                &[Promote, Repeat, Drain, Restore, Retire, Disaster, Abort, Split],
+                rng.chance(2, 3),
+            ),
         };
         let mut operations: Vec<_> =
             (0..1 + rng.below(4)).map(|_| *pick(&mut rng, kinds)).collect();

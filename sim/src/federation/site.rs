@@ -13,6 +13,7 @@ use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_state::Snapshot;
+use tribune_state::federation::Federation;
 
 use super::history::History;
 use super::plan::{DATACENTERS, Plan, pick};
@@ -30,6 +31,8 @@ pub(super) struct Site {
     pub(super) is_shared: Cell<bool>,
     /// Whether the operator has done all operations.
     pub(super) is_over: Cell<bool>,
+    /// While it lasts, no write of a client in that datacenter may succeed.
+    pub(super) retirement: Cell<Option<Retirement>>,
     world: RefCell<Box<dyn World>>,
     now: Cell<SimTime>,
     rng: RefCell<Rng>,
@@ -42,6 +45,13 @@ pub(super) struct Site {
     writing_epoch: Cell<u64>,
     last_number: Cell<u64>,
     counts: RefCell<BTreeMap<&'static str, u64>>,
+}
+
+/// A datacenter whose retirement all servers of the others have.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Retirement {
+    pub(super) datacenter: usize,
+    pub(super) since: SimTime,
 }
 
 /// A fault. Its numbers are those of datacenters, or of servers if the name says so.
@@ -60,6 +70,7 @@ impl Site {
             history: RefCell::default(),
             is_shared: Cell::new(false),
             is_over: Cell::new(false),
+            retirement: Cell::new(None),
             now: Cell::new(world.now()),
             world: RefCell::new(world),
             rng: RefCell::new(Rng::stream(plan.seed, "tasks")),
@@ -139,6 +150,11 @@ impl Site {
 
     pub(super) fn backup(&self, server: usize) -> Option<Snapshot> {
         Some(self.world.borrow().state(server)?.to_backup())
+    }
+
+    /// The record of a running server, if it has one.
+    pub(super) fn record(&self, server: usize) -> Option<Federation> {
+        self.world.borrow().state(server)?.federation().cloned()
     }
 
     pub(super) async fn sleep(&self, time: Duration) {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::rc::Rc;
 
-use tribune_sim::scenario::{self, Report, Scenario, Timeline, WorstCase, shrink};
+use tribune_sim::scenario::{self, Kind, Report, Scenario, Timeline, WorstCase, shrink};
 use tribune_sim::turmoil::tap::Tap;
 
 use super::for_each_seed;
@@ -169,4 +169,26 @@ fn a_planned_promotion_loses_nothing_and_a_restore_the_writes_since_its_backup()
     assert_eq!(report.first_unmet(&scenario), Some(1), "{text}");
     let lost = json["Expectations"][1]["Longest"].as_f64().unwrap();
     assert!((2.5..3.5).contains(&lost), "{text}");
+}
+
+#[test]
+fn a_retired_datacenter_gets_no_change_and_its_logins_go_on() {
+    let scenario = Scenario::parse(
+        r#"datacenter "dc1" { servers = 1 }
+           datacenter "dc2" { servers = 1 }
+           settings "all" { secure = true, primary_datacenter = "dc1" }
+           action { share = "config/" }
+           client "writer" { on = "dc1-n1", write = "config/version" }
+           client "reader" { on = "dc2-n1", read = "config/version" }
+           client "job" { on = "dc2-n1", login = "ci", interval = "1s" }
+           client "remote-job" { on = "dc2-n1", login = "ci", interval = "1s", datacenter = "dc1" }
+           action { retire = "dc2", at = "2s" }
+           duration = "8s""#,
+    )
+    .unwrap();
+    let report = run(&scenario, 1);
+    let text = report.text(&scenario, "");
+    assert!(report.breaks_no_invariant() && !text.contains("WARNING"), "{text}");
+    let seen = report.rows.iter().map(|row| Vec::from_iter(row.periods.iter().map(|it| it.kind)));
+    assert_eq!(Vec::from_iter(seen), [&[][..], &[Kind::Stale], &[], &[Kind::Failed]], "{text}");
 }

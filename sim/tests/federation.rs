@@ -19,6 +19,7 @@ fn no_promotion_breaks_an_invariant() {
         "retirements",
         "revoked tokens that have returned",
         "splits that were reported",
+        "writes that fill a page",
         "writes with cas",
     ];
     let expected = if seeds < 200 { &["writes in the primary"][..] } else { &rare };

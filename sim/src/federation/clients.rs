@@ -8,7 +8,7 @@ use tribune_api::http::{Method, OwnedRequest};
 use tribune_base::time::Duration;
 
 use super::history::{Before, Read, ReadKind, Span, Write, WriteResult};
-use super::row::{Found, Row, Value, operation};
+use super::row::{FOLDER, Found, Row, Value, operation};
 use super::site::{Site, WRITE_MAX, number_of, request, text_of};
 use super::{Checked, DATACENTERS, ending};
 use crate::time::SimTime;
@@ -52,6 +52,24 @@ pub(super) async fn write_keys(site: &Site, home: usize) -> Checked {
             record(site, Row::Key(other.0), Write { value: other.1, before: None, ..write });
         } else {
             attempt.write(Row::Key(key).write(value, cas), value, cas.is_some()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes a key that fills a page. A copy that has fallen behind then needs another page for the later changes.
+pub(super) async fn write_large_key(site: &Site) -> Checked {
+    while site.plan.has_large_key && !site.is_over.get() {
+        site.pause(3_000).await;
+        if !site.is_shared.get() {
+            continue;
+        }
+        let mut value = site.new_number().to_string().into_bytes();
+        value.resize(512 << 10, b' ');
+        let request = request(Method::Put, &format!("/v1/kv/{FOLDER}large"), value.into());
+        let answer = site.change(site.server_in(site.any_datacenter()), request, WRITE_MAX).await;
+        if result_of(answer.as_ref()) == WriteResult::Acknowledged {
+            site.count("writes that fill a page");
         }
     }
     Ok(())

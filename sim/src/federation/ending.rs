@@ -204,11 +204,17 @@ async fn reports_split(site: &Site, datacenter: usize) -> bool {
 }
 
 pub(super) async fn lost_changes(site: &Site, datacenter: usize) -> Option<Vec<LostChange>> {
-    let answer = site.get(site.server_in(datacenter), "/v1/federation/lost").await;
-    let answer = answer.filter(|it| it.status == 200)?;
-    let list: LostChanges = serde_json::from_slice(&answer.body).expect("the list is JSON");
-    assert!(!list.has_more, "one answer has all lost changes of a run");
-    Some(list.changes)
+    let (server, mut changes) = (site.server_in(datacenter), Vec::<LostChange>::new());
+    loop {
+        let after = changes.last().map(|it| format!("?after={}", it.id)).unwrap_or_default();
+        let answer = site.get(server, &format!("/v1/federation/lost{after}")).await;
+        let answer = answer.filter(|it| it.status == 200)?;
+        let list: LostChanges = serde_json::from_slice(&answer.body).expect("the list is JSON");
+        changes.extend(list.changes);
+        if !list.has_more {
+            return Some(changes);
+        }
+    }
 }
 
 /// The WAN pool finds a failed server again within about a minute, and exchanges all tags once a minute.

@@ -153,6 +153,7 @@ async fn play(site: &Site) -> Checked {
         Box::pin(operator::operate(site)),
         Box::pin(operator::disturb(site)),
         Box::pin(clients::bootstrap(site)),
+        Box::pin(clients::write_large_key(site)),
     ];
     for datacenter in 0..DATACENTERS.len() {
         for _ in 0..2 {

@@ -20,6 +20,8 @@ pub(crate) struct Plan {
     pub(super) has_acl: bool,
     /// Whether servers and links also fail at random.
     pub(super) has_faults: bool,
+    /// Whether a client writes a key that fills a page of changes, so that copies have several pages.
+    pub(super) has_large_key: bool,
     /// The number of tasks before the operator shares the folder.
     pub(super) shares_after: usize,
     pub(super) operations: Vec<Operation>,
@@ -73,6 +75,7 @@ impl Plan {
             latency: Duration::from_millis(*pick(&mut rng, &[5, 25, 100])),
             has_acl,
             has_faults,
+            has_large_key: rng.chance(1, 8),
             shares_after,
             operations,
         }

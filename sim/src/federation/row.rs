@@ -85,7 +85,7 @@ impl Row {
         match &*change.kind {
             "key" => {
                 let body = Json::from(&*change.repetition.body);
-                Some((Self::key(&change.name), exists.then(|| decode(&body))))
+                Some((Self::key(&change.name)?, exists.then(|| decode(&body))))
             }
             "token" => token_number(&change.name).map(|it| (Self::Token(it), exists.then_some(it))),
             _ => None,
@@ -105,9 +105,9 @@ impl Row {
         }
     }
 
-    fn key(name: &str) -> Self {
-        let number = name.strip_prefix(FOLDER).and_then(|it| it.parse().ok());
-        Self::Key(number.expect("the name of a key is a number"))
+    fn key(name: &str) -> Option<Self> {
+        let number = name.strip_prefix(KEYS)?.parse();
+        Some(Self::Key(number.expect("the name of a key is a number")))
     }
 }
 
@@ -127,10 +127,10 @@ pub(super) fn operation(key: u64, value: Value, cas: Option<u64>) -> Json {
 /// Reads all rows in the datacenter of a server.
 pub(super) async fn read_all(site: &Site, server: usize) -> Option<Rows> {
     let mut rows = Rows::new();
-    let keys = site.get(server, &format!("/v1/kv/{FOLDER}?recurse")).await?;
+    let keys = site.get(server, &format!("/v1/kv/{KEYS}?recurse")).await?;
     if keys.status == 200 {
         for row in json::items(&parse(&keys.body)) {
-            rows.insert(Row::key(row["Key"].as_str()?), decode(&row["Value"]));
+            rows.insert(Row::key(row["Key"].as_str()?)?, decode(&row["Value"]));
         }
     } else if keys.status != 404 {
         return None;
@@ -158,7 +158,7 @@ fn number_in(value: &[u8]) -> u64 {
 }
 
 fn key_name(number: u64) -> String {
-    format!("{FOLDER}{number}")
+    format!("{KEYS}{number}")
 }
 
 fn accessor(number: u64) -> Uuid {
@@ -175,6 +175,9 @@ fn token_number(accessor: &str) -> Option<u64> {
 }
 
 pub(super) const FOLDER: &str = "shared/";
+
+/// The keys of which the history knows.
+const KEYS: &str = "shared/keys/";
 
 const ACCESSORS: u128 = 0xacce_5500 << 96;
 const SECRETS: u128 = 0x5ec2_e700 << 96;

@@ -60,6 +60,9 @@ fn the_data_of_a_release() {
         if !BEFORE_FORMAT_4.iter().any(|it| name.starts_with(it)) && has_third_format {
             recorder.fourth_format();
         }
+        if source.is_some() && !BEFORE_FORMAT_5.contains(&&*name) {
+            recorder.fifth_format();
+        }
         if let Some(provider) = &provider {
             sign_on(&mut server, provider, place);
             paths.extend(["/v1/acl/auth-method/sso", HISTORY_WITH_NAMES].map(str::to_owned));
@@ -138,6 +141,21 @@ impl Recorder<'_> {
 
     fn show(&mut self, paths: &str) {
         self.paths.extend(paths.split_whitespace().map(|it| it.replace('@', self.place)));
+    }
+
+    /// The record of a federation, with a shared folder and a drained datacenter.
+    fn fifth_format(&mut self) {
+        self.send("PUT /v1/kv/shared-@/earlier", "@");
+        eventually("all servers announce the format", || {
+            self.server.put("/v1/federation/begin", "").status == 200
+        });
+        self.send("PUT /v1/federation/folder/shared-@/", "");
+        self.send("PUT /v1/kv/shared-@/later", "@");
+        self.send("DELETE /v1/kv/shared-@/earlier", "");
+        self.send("PUT /v1/federation/drain/drained-@", "");
+        self.show(
+            "/v1/kv/shared-@/?recurse /v1/federation/sharing?prefix=shared-@/ /v1/federation/drained",
+        );
     }
 
     /// The check of a session, which passes, and a service that fails open.

@@ -117,11 +117,7 @@ fn expect_sharing_to_be_refused(all: &[Agent; 3]) {
         for force in ["-force=false", "-force"] {
             let output = server.cli(&["datacenter", "share", force, "config/"]);
             let error = String::from_utf8_lossy(&output.stderr);
-            let has_reason = if server.binary == binary() {
-                error.contains("release") || error.contains("format 5")
-            } else {
-                error.contains("404")
-            };
+            let has_reason = error.contains("release") || error.contains("format 5");
             assert!(!output.status.success() && has_reason, "{output:?}");
         }
     }

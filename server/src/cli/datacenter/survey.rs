@@ -179,7 +179,7 @@ pub(crate) fn reason(error: RequestError) -> String {
 }
 
 /// Why a member does not answer after a server has forgotten it.
-pub(crate) const ABSENT: &str = "it is not in the WAN pool";
+pub(crate) const ABSENT: &str = "the datacenter is not in the WAN pool";
 
 /// A datacenter without a leader fails sooner.
 const WAIT_MAX: Duration = Duration::from_secs(12);

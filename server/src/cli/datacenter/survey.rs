@@ -104,8 +104,11 @@ impl Survey {
         // Without a leader, the agent's datacenter has no status.
         let Some(own) = answers.first() else { return };
         for datacenter in absent_members(own, &answers, &self.names) {
+            // It may have been reinstated since the command began.
+            let status = self.status(&datacenter).map_err(reason);
+            self.client.api.hints().clear();
             self.names.push(datacenter.clone());
-            reports.push(Report { datacenter, status: Err(ABSENT.to_owned()) });
+            reports.push(Report { datacenter, status });
         }
         let first = &self.names[0];
         reports.retain(|it| it.datacenter == *first || !own.retired.contains(&it.datacenter));

@@ -297,9 +297,11 @@ fn check(
         ));
     }
     let name = &primary.datacenter;
-    if state.is_retired(name)
-        && state.federation().is_some_and(|it| it.has_retired_primary_of(lineage))
-    {
+    // The primary here follows a retired datacenter only after it has reinstated it, which this copy may have missed.
+    let refuses = |it: &Federation| {
+        it.epoch().primary.datacenter != source && it.has_retired_primary_of(lineage)
+    };
+    if state.is_retired(name) && state.federation().is_some_and(refuses) {
         return Err(format!("{source} names {name} as the primary, which is retired"));
     }
     let mut theirs = lineage.datacenters();

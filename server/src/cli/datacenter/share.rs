@@ -10,7 +10,8 @@ use tribune_api::error::Error;
 use tribune_api::federation::{REBUILT_REMEDY, Report, Status, rebuilt_text};
 
 use super::folder::Folder;
-use super::survey::{Survey, own, primary};
+use super::survey::{Survey, own, primary, reason};
+use crate::cli::client::RequestError;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -126,9 +127,11 @@ pub(super) fn change(
         return Err(Failure::new(format!("Error! {}. {REBUILT_REMEDY}", rebuilt_text(primary))));
     }
     let method = if is_deletion { Method::DELETE } else { Method::PUT };
-    survey
-        .change(&method, path, &[("dc", primary)], Bytes::new())
-        .map_err(|error| format!("Error changing the record in {primary}: {error}"))?;
+    if let Err(error) = survey.change(&method, path, &[("dc", primary)], Bytes::new()) {
+        let is_old = matches!(error, RequestError::Status { status: 404, .. });
+        let why = if is_old { reason(error) } else { error.to_string() };
+        return Err(Failure::new(format!("Error changing the record in {primary}: {why}")));
+    }
     let has_change = |it: &Status| has_row(it) != is_deletion && it.is_complete;
     loop {
         let reports = survey.ask()?;

@@ -6,12 +6,14 @@
 //! | [`renewal`] | when and where an agent asks for one |
 //! | [`duty`], [`keys`] | when a server changes its cluster keys, and in which steps |
 //! | [`derived`] | which tokens and gossip keys a rotation replaces |
+//! | `federated` | what a rotation needs from the other datacenters |
 //! | [`join`], [`recovery`] | when and where an agent joins its pools, and which servers a recovery keeps |
 
 pub mod admission;
 pub mod derived;
 pub mod duty;
 pub mod enroll;
+mod federated;
 pub mod join;
 pub mod keys;
 pub mod recovery;

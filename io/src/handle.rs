@@ -16,7 +16,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::security::Security;
 use tribune_core::{Call, Input, Reply, RequestId, View, WriteOrder};
 use tribune_state::catalog::Name;
-use tribune_state::trust;
+use tribune_state::{federation, trust};
 
 use crate::admission::MemoryBudget;
 use crate::clock::Clock;
@@ -47,6 +47,7 @@ pub(crate) struct Shared {
     observer: Observer,
     next_id: AtomicU64,
     trust_changed: Notify,
+    federation_changed: Notify,
     /// Follows the settings in the view. Only one task may wait for it.
     pub(crate) context_changed: Notify,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
@@ -96,6 +97,7 @@ impl AgentHandle {
             ids,
             meter: Meter::default(),
             trust_changed: Notify::new(),
+            federation_changed: Notify::new(),
             context_changed: Notify::new(),
             observer: Observer::default(),
             protection,
@@ -132,12 +134,17 @@ impl AgentHandle {
         };
         let (new_version, key_count) = (version(&view), view.snapshot.key_count());
         let context = Arc::as_ptr(&view.context);
+        let record = |it: &View| it.snapshot.index_of(&federation::Topic.into());
+        let new_record = record(&view);
         let old = self.shared.view.swap(view);
         if context != Arc::as_ptr(&old.context) {
             self.shared.context_changed.notify_one();
         }
         if new_version != version(&old) {
             self.shared.trust_changed.notify_one();
+        }
+        if new_record != record(&old) {
+            self.shared.federation_changed.notify_one();
         }
         release(old, key_count);
     }
@@ -146,6 +153,11 @@ impl AgentHandle {
     /// may use this.
     pub async fn trust_changed(&self) {
         self.shared.trust_changed.notified().await;
+    }
+
+    /// The same for the record of the [`federation`].
+    pub async fn federation_changed(&self) {
+        self.shared.federation_changed.notified().await;
     }
 
     /// Reports the keys and certificates of this agent. Later calls see them.

@@ -463,6 +463,12 @@ catalogue! {
     F18 "a datacenter forgets a change beyond a fork if the next primary has the same content" Planted;
     F19 "a retired datacenter is still trusted" Planted;
     F20 "a datacenter does not register" Planted;
+    F30 "the authority of a datacenter also vouches for members that have their own" Planted;
+    F31 "a server that restarts trusts the authorities in its older state again" Planted;
+    F32 "a rotation takes each answer of a member for a confirmation" Planted;
+    F33 "a used join token ends the retirement of its datacenter" Planted;
+    F34 "a used join token admits a datacenter with another cluster key" Planted;
+    F35 "a rotation waits for retired datacenters" Planted;
 
     P01 "a change is lost if it comes before the client has confirmed the last update" Planted;
     P02 "a read that fails empties the endpoints" Planted;

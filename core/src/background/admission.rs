@@ -7,6 +7,7 @@
 //!                    └── wait ──┘
 //! ```
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tribune_acl::{Caller, ClusterKeys};
@@ -14,10 +15,10 @@ use tribune_api::error::Error;
 use tribune_base::bug;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
-use tribune_state::trust::{Command, INVALID_TOKEN, Join, KeyId};
+use tribune_state::trust::{Admission, Command, INVALID_TOKEN, Join, KeyId, MemberAuthorities};
 
 use super::enroll::{
-    EnrollError, Enrollment, Grant, Node, Proof, Request, Subject, commit, committed,
+    Affiliation, EnrollError, Enrollment, Grant, Node, Proof, Request, Subject, commit, committed,
 };
 use crate::contract::call::Call;
 use crate::contract::reply::Reply;
@@ -47,6 +48,8 @@ pub enum AdmissionStep {
     /// Sign a certificate with the first stored key, and only then submit the call: an invalid key must not use up a
     /// join token.
     Sign(Subject, Call, Approval),
+    /// Submit the call, which admits another datacenter. [`grant_datacenter`] has the answer.
+    Admit(Call),
 }
 
 /// A request that only the log can still refuse.
@@ -68,6 +71,8 @@ pub struct Offer {
     pub cluster_keys: ClusterKeys,
     /// The current keys of the LAN pool and of the WAN pool.
     pub gossip_keys: (Vec<Secret>, Vec<Secret>),
+    /// What the server has stored about its federation.
+    pub federation: Affiliation,
 }
 
 impl Issuer<'_> {
@@ -82,16 +87,59 @@ impl Issuer<'_> {
         asked: Instant,
         now: Instant,
     ) -> Result<AdmissionStep, EnrollError> {
-        let subject = self.subject(enrollment)?;
-        if self.is_current(asked) {
-            let (version, is_server) = (self.version, enrollment.request.node.is_server);
-            let approval = Approval { version, is_secure: self.is_secure, is_server };
-            Ok(AdmissionStep::Sign(subject, self.admission(enrollment, now)?, approval))
-        } else if now < asked + WAIT_MAX {
-            Ok(AdmissionStep::Wait(POLL_INTERVAL))
-        } else {
-            Err(EnrollError::Unavailable("No cluster leader".to_owned()))
+        let request = &enrollment.request;
+        if let Proof::DatacenterToken(secret, authorities) = &request.proof {
+            if !self.is_current(asked) {
+                return wait(asked, now);
+            }
+            return self
+                .datacenter_admission(request, secret, authorities)
+                .map(AdmissionStep::Admit);
         }
+        let subject = self.subject(enrollment)?;
+        if !self.is_current(asked) {
+            return wait(asked, now);
+        }
+        let (version, is_server) = (self.version, request.node.is_server);
+        let approval = Approval { version, is_secure: self.is_secure, is_server };
+        Ok(AdmissionStep::Sign(subject, self.admission(enrollment, now)?, approval))
+    }
+
+    /// The call that decides about a new datacenter.
+    fn datacenter_admission(
+        &self,
+        request: &Request,
+        secret: &Secret,
+        authorities: &BTreeSet<KeyId>,
+    ) -> Result<Call, EnrollError> {
+        let (state, context) = (&self.view.snapshot, &self.view.context);
+        let (name, invitation) = (&request.node.datacenter, secret.digest());
+        // Hosts without a token must not cause log entries.
+        if !state.all().invitations().any(|(it, _)| it.digest == invitation) {
+            return Err(match context.acl.primary_in(state) {
+                Some(primary) => EnrollError::Unavailable(format!(
+                    "a server of {} has answered. Name one of the primary datacenter {primary} with -retry-join-wan",
+                    context.datacenter
+                )),
+                None => refused(INVALID_TOKEN),
+            });
+        }
+        if !request.node.is_server || !(1..=2).contains(&authorities.len()) {
+            return Err(refused("Only a server with a cluster key can add its datacenter"));
+        }
+        let is_recorded = state
+            .federation()
+            .is_some_and(|it| it.member_names().contains(&**name) || it.is_retired(name));
+        let servers = self.view.coordinates.datacenters.iter().filter(|it| *it.name == **name);
+        if !is_recorded && servers.flat_map(|it| &it.members).any(|it| it.failed.is_none()) {
+            return Err(refused(format!(
+                "A datacenter {name} runs in the WAN pool. To replace it, first run `tribune datacenter retire {name}`"
+            )));
+        }
+        let (datacenter, authorities) = (name.clone(), authorities.clone());
+        let admission =
+            Admission { datacenter, invitation, attempt: request.attempt.digest(), authorities };
+        Ok(commit(Caller::UNRESTRICTED, Command::Admit(admission.into())))
     }
 
     /// Whether this server has all entries from before the request, and their keys. So a new join token works at
@@ -135,7 +183,10 @@ impl Issuer<'_> {
             Proof::Certificate if !node.is_server && is_certified => {
                 Ok(commit(Caller::UNRESTRICTED, self.confirmation(request)))
             }
-            Proof::JoinToken(_) | Proof::AclToken(_) | Proof::Certificate => Err(refused(
+            Proof::JoinToken(_)
+            | Proof::AclToken(_)
+            | Proof::Certificate
+            | Proof::DatacenterToken(..) => Err(refused(
                 "The servers do not accept this kind of request. Compare secure and auto_encrypt",
             )),
         }
@@ -192,7 +243,8 @@ impl Approval {
             Err(EnrollError::Refused(_)) if bug!(S08) => {}
             result => result?,
         }
-        let Offer { certificate, authorities, cluster_keys, gossip_keys: (lan, wan) } = offer;
+        let Offer { certificate, authorities, cluster_keys, gossip_keys: (lan, wan), federation } =
+            offer;
         let mut grant =
             Grant { certificate, authorities, version: self.version, ..Grant::default() };
         if self.is_secure {
@@ -200,8 +252,37 @@ impl Approval {
         }
         if self.is_server {
             (grant.wan_keys, grant.cluster_keys) = (wan, cluster_keys.0.to_vec());
+            grant.federation = Some(federation).filter(|it| *it != Affiliation::default());
         }
         Ok(grant)
+    }
+}
+
+/// What a new datacenter gets. `view` is from after the reply to its call, and `wan_keys` are the current ones.
+///
+/// # Errors
+///
+/// The log has refused the request, or has not committed it.
+pub fn grant_datacenter(
+    reply: Result<Reply, Error>,
+    view: &View,
+    wan_keys: Vec<Secret>,
+) -> Result<Grant, EnrollError> {
+    committed(reply)?;
+    let record = view.snapshot.federation().filter(|it| it.is_primary());
+    let record =
+        record.ok_or_else(|| EnrollError::Unavailable("the primary has moved".to_owned()))?;
+    let primary = Some(view.context.datacenter.clone());
+    let federation = Some(Affiliation { primary, authorities: MemberAuthorities::of(record) });
+    Ok(Grant { wan_keys, federation, ..Grant::default() })
+}
+
+/// The step of a server whose state is not current.
+fn wait(asked: Instant, now: Instant) -> Result<AdmissionStep, EnrollError> {
+    if now < asked + WAIT_MAX {
+        Ok(AdmissionStep::Wait(POLL_INTERVAL))
+    } else {
+        Err(EnrollError::Unavailable("No cluster leader".to_owned()))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The messages with which an agent gets a certificate of the cluster's own authority, and the names in it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -10,7 +11,7 @@ use tribune_api::plan::{Write, WriteAnswer};
 use tribune_base::id::NodeId;
 use tribune_base::secret::Secret;
 use tribune_base::time::WallTime;
-use tribune_state::trust::{GRACE, Holder};
+use tribune_state::trust::{GRACE, Holder, KeyId, MemberAuthorities};
 use tribune_state::{Entry, combine};
 
 use crate::contract::call::Call;
@@ -76,6 +77,9 @@ pub enum Proof {
     /// Its ACL token, under `auto_encrypt`.
     #[n(2)]
     AclToken(#[n(0)] Option<Secret>),
+    /// The secret of a join token for its datacenter, and the authorities of that. It gets no certificate.
+    #[n(3)]
+    DatacenterToken(#[n(0)] Secret, #[n(1)] BTreeSet<KeyId>),
 }
 
 impl Proof {
@@ -106,6 +110,20 @@ pub struct Grant {
     /// The cluster keys, for a server.
     #[n(5)]
     pub cluster_keys: Vec<ClusterKey>,
+    /// The federation, for a server of a secure one.
+    #[n(6)]
+    pub federation: Option<Affiliation>,
+}
+
+/// What a server has to know about its federation before it has a copy of the record.
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct Affiliation {
+    /// The datacenter that has admitted its own one. It is the default of `primary_datacenter`.
+    #[n(0)]
+    pub primary: Option<String>,
+    /// The authorities of the members.
+    #[n(1)]
+    pub authorities: MemberAuthorities,
 }
 
 /// Why an agent has got no certificate.

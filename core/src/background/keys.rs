@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use tribune_acl::{Caller, ClusterKey, ClusterKeys};
 use tribune_api::error::Error;
-use tribune_api::keyring::KeyringCall;
+use tribune_api::keyring::{KeyringCall, Pools};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::trust::{Command, KeyId, Stage};
@@ -15,6 +15,7 @@ use tribune_state::{Entry, Snapshot, acl};
 use super::derived::{Derived, Rotation};
 use super::duty::{KeyStep, ServerKeys, is_renewal_due, retry_pause};
 use super::enroll::{Node, commit, committed};
+use super::federated::{self, Question};
 use crate::contract::call::Call;
 use crate::contract::reply::Reply;
 use crate::contract::security::rotated_token;
@@ -64,7 +65,7 @@ pub struct Stored<'a> {
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // A task exists only for a moment.
 pub enum KeyTask {
-    /// Wait for this time at most: until the table `trust`, the role of the server or its keys change.
+    /// Wait for this time at most: until the table `trust`, the role of the server, its keys or those of a member change.
     Idle(Duration),
     /// Wait for this time.
     Sleep(Duration),
@@ -96,8 +97,17 @@ enum Work {
         call: KeyringCall,
         tries: u32,
     },
-    /// Fail if this server still has one of these gossip keys.
-    ExpectGone([Secret; 2]),
+    /// Replace the key of the WAN pool of a federation. Each call follows only if all members have executed the previous one.
+    WanKey {
+        calls: VecDeque<KeyringCall>,
+        tries: u32,
+    },
+    /// Fail if this server still has one of these gossip keys, which are in the order of its pools.
+    ExpectGone(Vec<Secret>),
+    /// The last call was this question. Fail unless its answer confirms the keys.
+    ExpectCopied(Question),
+    /// The last call was a request to the primary datacenter. Fail unless it has succeeded.
+    ExpectWritten,
     /// The server has committed its confirmation.
     Confirmed(WallTime),
     /// The end of a step.
@@ -159,6 +169,17 @@ impl Keeper {
                     self.work.push_front(Work::Gossip { call: call.clone(), tries });
                     return KeyTask::Submit(Call::Keyring(call));
                 }
+                Some(Work::WanKey { calls, tries }) => {
+                    let Some(call) = calls.front().cloned() else { continue };
+                    if let Some(name) = federated::absent_member(view) {
+                        return keeps_wan_key(&format!("most servers of {name} are not alive"));
+                    }
+                    self.work.push_front(Work::WanKey { calls, tries });
+                    return KeyTask::Submit(Call::Keyring(call));
+                }
+                Some(Work::ExpectCopied(_) | Work::ExpectWritten) => {
+                    self.on_failure("a call has had no reply");
+                }
                 Some(Work::ExpectGone(old)) => {
                     if stored.keyrings.iter().zip(&old).any(|(keys, old)| keys.contains(old)) {
                         self.on_failure(
@@ -181,13 +202,7 @@ impl Keeper {
             }
         } else if let Some(Work::Gossip { tries, .. }) = self.work.front_mut() {
             *tries += 1;
-            let failure = match reply {
-                Ok(Reply::Answer(it)) if it.response.status != 200 => {
-                    Some(String::from_utf8_lossy(&it.response.body).into_owned())
-                }
-                Ok(_) => None,
-                Err(error) => Some(error.to_string()),
-            };
+            let failure = federated::body_of(reply).err();
             // A holder of the old key can invent members that never answer. Real ones fetch the keys later.
             if failure.is_none() || GOSSIP_TRIES <= *tries {
                 self.work.pop_front();
@@ -196,6 +211,26 @@ impl Keeper {
                         format!("some members have missed a change of the gossip keys: {failure}");
                     self.work.push_front(KeyTask::Warn(text).into());
                 }
+            }
+        } else if let Some(Work::WanKey { calls, tries }) = self.work.front_mut() {
+            *tries += 1;
+            match federated::body_of(reply) {
+                Ok(_) => (_, *tries) = (calls.pop_front(), 0),
+                Err(failure) if GOSSIP_TRIES <= *tries => {
+                    self.work[0] = keeps_wan_key(&failure).into()
+                }
+                Err(_) => {}
+            }
+        } else if let Some(Work::ExpectCopied(question)) = self.work.front() {
+            match question.check(reply) {
+                Ok(()) => _ = self.work.pop_front(),
+                Err(reason) => self.on_failure(&reason),
+            }
+        } else if self.work.pop_front_if(|it| matches!(it, Work::ExpectWritten)).is_some() {
+            if let Err(failure) = federated::body_of(reply) {
+                self.on_failure(&format!(
+                    "the rotation waits: the primary datacenter has not replaced the first management token: {failure}"
+                ));
             }
         } else if let Err(error) = committed(reply) {
             self.on_failure(&format!("certificate authority: {error}"));
@@ -279,13 +314,10 @@ impl Keeper {
                 self.work.extend([KeyTask::Store(both).into(), set(keys)]);
             }
             Some(KeyStep::Reseal(keys)) => self.plan_end(stored, view, set(keys)),
-            Some(KeyStep::Commit(keys)) => {
-                if let (Stage::Switching, [old, new]) = (keys.stage, stored.derived) {
-                    let create = Rotation { old, new }.create_token(view);
-                    self.work.extend(create.map(|it| Work::commit(it.into())));
-                }
-                self.work.push_back(set(keys));
+            Some(KeyStep::Commit(keys)) if keys.stage == Stage::Switching => {
+                self.plan_switch(stored, view, set(keys));
             }
+            Some(KeyStep::Commit(keys)) => self.work.push_back(set(keys)),
             Some(KeyStep::Confirm(version)) => {
                 let token = stored.derived.first().map(|it| &it.token);
                 let token = token.filter(|it| Some(it.digest()) == rotated_token(&view.snapshot));
@@ -298,24 +330,93 @@ impl Keeper {
         None
     }
 
+    /// Plans the step after which the new key signs. `switch` commits that.
+    fn plan_switch(&mut self, stored: Stored<'_>, view: &View, switch: Work) {
+        if let [old, new] = stored.derived
+            && let Some(create) = (Rotation { old, new }).create_token(view)
+        {
+            return self.plan_token_change(view, create, &old.token);
+        }
+        if self.plan_questions(view) {
+            self.work.push_back(switch);
+        }
+    }
+
     /// Plans the last step of a rotation, after which nothing depends on the old key. `end` commits that.
     fn plan_end(&mut self, stored: Stored<'_>, view: &View, end: Work) {
-        let mut delete = None;
-        if let [new, old] = stored.derived {
-            let rotation = Rotation { old, new };
-            if let Some(create) = rotation.create_token(view) {
-                // A leader of an earlier release has begun this stage.
-                return self.work.push_back(Work::commit(create.into()));
-            }
-            let calls = rotation.gossip_calls(stored.keyrings).into_iter();
-            self.work.extend(calls.map(|call| Work::Gossip { call, tries: 0 }));
-            self.work.push_back(Work::ExpectGone(old.gossip.clone()));
-            delete = rotation.delete_token(&view.snapshot);
+        let rotation =
+            if let [new, old] = stored.derived { Some(Rotation { old, new }) } else { None };
+        if let Some(rotation) = rotation
+            && let Some(create) = rotation.create_token(view)
+        {
+            // A leader of an earlier release has begun this stage.
+            return self.plan_token_change(view, create, &rotation.old.token);
+        }
+        if !self.plan_questions(view) {
+            return;
+        }
+        if let Some(rotation) = rotation {
+            self.plan_gossip(rotation, stored.keyrings, view);
         }
         self.work.extend([KeyTask::Sleep(SETTLE).into(), Work::Reseal(stored.keys.clone())]);
-        self.work.extend(delete.map(|it| Work::commit(it.into())));
+        if let Some(rotation) = rotation
+            && let Some(delete) = rotation.delete_token(&view.snapshot)
+        {
+            self.plan_token_change(view, delete, &rotation.new.token);
+        }
         self.work.push_back(end);
     }
+
+    /// Plans the questions to the other members. Returns whether the next stage may follow their answers.
+    fn plan_questions(&mut self, view: &View) -> bool {
+        let Some(questions) = Question::all(view) else {
+            self.work.push_back(KeyTask::Idle(SETTLE).into());
+            return false;
+        };
+        // A leader answers for its datacenter, whose other servers may need a moment.
+        let pause = (!questions.is_empty()).then(|| KeyTask::Sleep(SETTLE).into());
+        for question in questions {
+            let call = KeyTask::Submit(question.call(view));
+            self.work.extend([call.into(), Work::ExpectCopied(question)]);
+        }
+        self.work.extend(pause);
+        true
+    }
+
+    /// Plans the replacement of the derived gossip keys. That of the WAN pool belongs to the first datacenter.
+    fn plan_gossip(&mut self, rotation: Rotation<'_>, keyrings: &[Vec<Secret>; 2], view: &View) {
+        let (mut calls, mut old) = (rotation.gossip_calls(keyrings), rotation.old.gossip.to_vec());
+        if federated::has_other_members(view) {
+            let wan = calls.extract_if(.., |it| it.pools == Pools::Wan).collect();
+            old.truncate(1);
+            if view.context.acl.primary.is_none() && keyrings[1].contains(&rotation.old.gossip[1]) {
+                self.work.push_back(Work::WanKey { calls: wan, tries: 0 });
+            }
+        }
+        self.work.extend(calls.into_iter().map(|call| Work::Gossip { call, tries: 0 }));
+        self.work.push_back(Work::ExpectGone(old));
+    }
+
+    /// Plans a change of the first management token. If the primary has moved, that needs the permissions of `token`.
+    fn plan_token_change(&mut self, view: &View, command: acl::Command, token: &Secret) {
+        match federated::to_primary(view, &command, token) {
+            // The copy here follows in a moment.
+            Some(call) => self.work.extend([
+                KeyTask::Submit(call).into(),
+                Work::ExpectWritten,
+                KeyTask::Sleep(SETTLE).into(),
+            ]),
+            None => self.work.push_back(Work::commit(command.into())),
+        }
+    }
+}
+
+/// A whole datacenter without the key of the WAN pool could not fetch it. The rotation goes on without that step, because
+/// a holder of the old key could delay it for ever.
+fn keeps_wan_key(reason: &str) -> KeyTask {
+    KeyTask::Warn(format!(
+        "the old gossip key of the WAN pool stays. Replace it with `tribune keyring` when all datacenters run: {reason}"
+    ))
 }
 
 impl Work {

@@ -12,6 +12,7 @@
 
 mod apply;
 mod logged;
+mod members;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::tree::Tree;
 
+pub use self::members::{Admission, InvitedDatacenter, MemberAuthorities, Signer};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
 use crate::shared::Shared;
@@ -83,6 +85,17 @@ pub struct Invitation {
     /// How many more nodes may join. `None`: any number.
     #[n(3)]
     pub uses: Option<u64>,
+    /// The datacenter that it admits instead of nodes. That needs format 5.
+    #[n(4)]
+    pub datacenter: Option<InvitedDatacenter>,
+}
+
+impl Invitation {
+    /// The token for a new datacenter. Its other fields admit no node, also for a release that reads only those.
+    pub const fn of_datacenter(digest: Digest, name: String) -> Self {
+        let datacenter = Some(InvitedDatacenter { name, attempt: None });
+        Self { digest, is_server: false, node: String::new(), uses: Some(0), datacenter }
+    }
 }
 
 /// A server, or a client agent with a certificate of the cluster's authority.
@@ -147,6 +160,9 @@ pub enum Command {
     /// Like [`Join`](Self::Join), for a node that has shown its expired certificate. Its own rows are not in its way.
     #[n(8)]
     Rejoin(#[n(0)] Box<Join>),
+    /// Makes another datacenter a member of the federation, also if it was retired.
+    #[n(9)]
+    Admit(#[n(0)] Box<Admission>),
 }
 
 /// The request of a node for its first certificate.
@@ -201,6 +217,12 @@ impl table::Table for Table {
 
     fn needs(_: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
         match command {
+            // A member reads all global rows, and can become the primary.
+            Command::Invite(it, _) if it.datacenter.is_some() => {
+                needs.write(Resource::Acl, "");
+                needs.write(Resource::Operator, "");
+            }
+            Command::Admit(_) => needs.management(),
             Command::Invite(it, _) if !it.is_server => needs.write(Resource::Operator, ""),
             Command::Revoke(_) | Command::Evict(_) => needs.write(Resource::Operator, ""),
             Command::Join(it) if !it.holder.is_server => {
@@ -217,17 +239,30 @@ impl table::Table for Table {
     }
 
     fn format(command: &Command) -> crate::Format {
-        if matches!(command, Command::Rejoin(_)) {
-            crate::Format::THIRD
-        } else {
-            crate::Format::FIRST
+        match command {
+            Command::Admit(_) => crate::Format::FIFTH,
+            Command::Invite(it, _) if it.datacenter.is_some() => crate::Format::FIFTH,
+            Command::Rejoin(_) => crate::Format::THIRD,
+            Command::Invite(..)
+            | Command::Revoke(_)
+            | Command::Join(_)
+            | Command::Confirm(_)
+            | Command::Evict(_)
+            | Command::Rotate
+            | Command::SetKeys(_) => crate::Format::FIRST,
         }
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         let now = tx.stamp;
         match command {
-            Command::Invite(invitation, ttl) => tx.state.trust.invite(invitation, *ttl, now),
+            Command::Invite(invitation, ttl) => {
+                if let Some(invited) = &invitation.datacenter {
+                    members::check_may_admit(tx.state, &invited.name)?;
+                }
+                tx.state.trust.invite(invitation, *ttl, now)
+            }
+            Command::Admit(admission) => members::admit(tx, admission),
             Command::Revoke(digest) => tx.state.trust.revoke(digest),
             Command::Join(join) => apply::join(tx.state, join, false, now),
             Command::Rejoin(join) => apply::join(tx.state, join, true, now),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
 mod acl;
+mod authorities;
 mod client;
 mod cluster;
 mod coordinates;

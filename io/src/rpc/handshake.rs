@@ -138,10 +138,11 @@ impl Rpc {
         self.outdated(&remote).await;
         let (Policy { tls, evicted, .. }, presented) = (self.policy(), remote.presented.as_ref());
         let (id, own) = (remote.preamble.server, self.0.own_preamble.for_connection(false));
-        if evicted.contains(&id) || !tls.still_accepts(presented) {
+        let datacenter = &*remote.preamble.datacenter;
+        if evicted.contains(&id) || !tls.still_accepts(presented, datacenter, &own.datacenter) {
             return None;
         }
-        let peer = tls.peer(presented, (id, &remote.preamble.datacenter), &own.datacenter).ok()?;
+        let peer = tls.peer(presented, (id, datacenter), &own.datacenter).ok()?;
         Some(Remote { peer, tls, ..remote })
     }
 

@@ -15,6 +15,7 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Peer, Role};
+use tribune_state::trust::{MemberAuthorities, Signer};
 
 use super::certificate::Certificate;
 use super::trust::Trust;
@@ -26,7 +27,9 @@ use crate::net;
 pub struct AgentTls {
     pub(crate) settings: Settings,
     domain: String,
+    /// The authorities of this datacenter.
     trust: Trust,
+    members: MemberAuthorities,
     /// `None`: the agent trusts no authority.
     pub(super) client: Option<Arc<ClientConfig>>,
     /// For calls, and for requests for certificates. `None`: the agent has no certificate.
@@ -51,6 +54,12 @@ pub enum IdentityError {
     /// The peer needs the certificate of a server with this name.
     #[error("the certificate of the peer is not valid for {0}")]
     Server(String),
+    /// The authority of the certificate does not vouch for the datacenter with this name.
+    #[error(
+        "the certificate of the peer is not signed by the CA of {0}. A new or retired datacenter needs a token from \
+         `tribune join-token create -new-datacenter`"
+    )]
+    Authority(String),
 }
 
 impl AgentTls {
@@ -64,22 +73,40 @@ impl AgentTls {
         material: &Material,
         domain: &str,
     ) -> Result<Self, SettingsError> {
+        Self::in_federation(settings, material, domain, MemberAuthorities::default())
+    }
+
+    /// Like [`new`](Self::new), for a server that also accepts the servers of these members.
+    ///
+    /// # Errors
+    ///
+    /// The material is invalid, or insufficient for the settings.
+    pub fn in_federation(
+        settings: &Settings,
+        material: &Material,
+        domain: &str,
+        members: MemberAuthorities,
+    ) -> Result<Self, SettingsError> {
         let settings = Settings { accepts_tls12: false, ..settings.clone() };
         let trust = Trust::new(material, settings.verify_incoming)?;
+        // The handshake does not know the datacenter of the peer yet.
+        let mut any = trust.clone();
+        any.pinned = members.datacenters.values().flatten().copied().collect();
         let client = match material.trusted[..] {
             [] if settings.verify_outgoing => return Err(SettingsError::NoAuthority),
             [] => None,
-            _ => Some(trust.clone().client_config(material, PROTOCOL)?),
+            _ => Some(any.clone().client_config(material, PROTOCOL)?),
         };
         let mut lenient = trust.clone();
         (lenient.ignores_dates, lenient.is_required) = (true, false);
-        let calls = settings.server_config(material, Arc::new(trust.clone()), &[PROTOCOL])?;
+        let calls = settings.server_config(material, Arc::new(any), &[PROTOCOL])?;
         let enrollment =
             settings.server_config(material, Arc::new(lenient), &[enroll::PROTOCOL])?;
         Ok(Self {
             settings,
             domain: domain.to_owned(),
             trust,
+            members,
             client,
             server: calls.zip(enrollment),
         })
@@ -121,7 +148,14 @@ impl AgentTls {
         (id, datacenter): (ServerId, &str),
         own: &str,
     ) -> Result<Peer, IdentityError> {
-        let Some(Presented { certificate, .. }) = presented else { return Ok(Peer::UNPROVEN) };
+        let Some(presented @ Presented { certificate, .. }) = presented else {
+            return Ok(Peer::UNPROVEN);
+        };
+        // Without members, the handshake has accepted only the authorities of this datacenter.
+        if !self.members.datacenters.is_empty() && !self.is_vouched_for(presented, datacenter, own)
+        {
+            return Err(IdentityError::Authority(datacenter.to_owned()));
+        }
         let node = certificate.node.as_ref();
         if let Some(node) = node.filter(|it| id != it.id.into() || it.datacenter != datacenter) {
             return Err(IdentityError::Node(node.to_string()));
@@ -139,14 +173,26 @@ impl AgentTls {
         Ok(Peer { role, node: node.map(|it| it.name.as_str().into()) })
     }
 
-    /// Whether these settings would have accepted an existing incoming connection.
-    pub(crate) fn still_accepts(&self, presented: Option<&Presented>) -> bool {
+    /// Whether these settings would have accepted an existing incoming connection from a datacenter.
+    pub(crate) fn still_accepts(
+        &self,
+        presented: Option<&Presented>,
+        datacenter: &str,
+        own: &str,
+    ) -> bool {
         match presented {
-            Some(it) if self.can_connect() => {
-                self.trust.verify(&it.chain[0], &it.chain[1..], it.verified_at).is_ok()
-            }
+            Some(it) if self.can_connect() => self.is_vouched_for(it, datacenter, own),
             Some(_) | None => !self.settings.verify_incoming,
         }
+    }
+
+    fn is_vouched_for(&self, presented: &Presented, datacenter: &str, own: &str) -> bool {
+        let Presented { chain, verified_at, .. } = presented;
+        let verifies = |trust: &Trust| trust.verify(&chain[0], &chain[1..], *verified_at).is_ok();
+        self.members.vouch_for(datacenter, own, |signer| match signer {
+            Signer::Own => verifies(&self.trust),
+            Signer::Member(id) => verifies(&self.trust.only(id)),
+        })
     }
 }
 

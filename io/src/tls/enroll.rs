@@ -19,17 +19,19 @@ pub use tribune_core::background::enroll::{EnrollError, Grant, Proof, Request};
 use tribune_state::trust::KeyId;
 
 use super::trust::Trust;
-use super::{Material, Presented, Stream, agents, dial};
+use super::{Material, Presented, Stream, agents, dial, is_foreign_authority};
 use crate::frame;
 use crate::{clock, entropy, net};
 
-/// A join token, written as `tj1.<authority>.<secret>`.
+/// A join token, written as `tj1.<authority>.<secret>`. That of a new datacenter ends with `.<datacenter>`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct JoinToken {
     /// The authority that has signed the certificates of the servers.
     pub authority: KeyId,
     /// Proves to the servers that the agent may join.
     pub secret: Secret,
+    /// The new datacenter that it admits instead of nodes.
+    pub datacenter: Option<String>,
 }
 
 /// The channel to the task that answers requests.
@@ -38,20 +40,23 @@ pub type Enrollments = mpsc::Sender<(Enrollment, oneshot::Sender<Result<Grant, E
 impl JoinToken {
     /// Draws a token for the servers of an authority.
     pub fn generate(authority: KeyId) -> Self {
-        Self { authority, secret: draw_secret() }
+        Self { authority, secret: draw_secret(), datacenter: None }
     }
 
     /// Parses a token.
     pub fn parse(text: &str) -> Option<Self> {
-        let (authority, secret) = text.trim().strip_prefix("tj1.")?.split_once('.')?;
+        let mut parts = text.trim().strip_prefix("tj1.")?.splitn(3, '.');
+        let (authority, secret, datacenter) = (parts.next()?, parts.next()?, parts.next());
         let is_valid = secret.len() == 32 && secret.bytes().all(|it| it.is_ascii_hexdigit());
-        let authority = Digest::parse(authority).filter(|_| is_valid)?;
-        Some(Self { authority, secret: Secret(secret.to_owned()) })
+        let authority = Digest::parse(authority).filter(|_| is_valid && datacenter != Some(""))?;
+        let datacenter = datacenter.map(str::to_owned);
+        Some(Self { authority, secret: Secret(secret.to_owned()), datacenter })
     }
 
     /// The text of the token.
     pub fn text(&self) -> Secret {
-        Secret(format!("tj1.{}.{}", self.authority, self.secret.0))
+        let datacenter = self.datacenter.as_ref().map(|it| format!(".{it}")).unwrap_or_default();
+        Secret(format!("tj1.{}.{}{datacenter}", self.authority, self.secret.0))
     }
 }
 
@@ -69,28 +74,36 @@ pub fn draw_secret() -> Secret {
 pub async fn send(
     request: &Request,
     server: SocketAddr,
-    (material, pinned): (&Material, Option<KeyId>),
+    material: &Material,
+    pinned: Option<KeyId>,
     domain: &str,
 ) -> Result<Grant, EnrollError> {
+    let is_of_datacenter = matches!(request.proof, Proof::DatacenterToken(..));
     let exchange = async {
         let mut trust = Trust::new(material, false).map_err(io::Error::other)?;
-        trust.pinned = pinned;
+        trust.pinned.extend(pinned);
         let config = trust.client_config(material, PROTOCOL).map_err(io::Error::other)?;
         let connect = async { agents::connect(config, net::open(server).await?).await };
         let mut stream = timeout(CONNECT_MAX, connect).await??;
         let datacenter = &*request.node.datacenter;
         let presented = Presented::of(&stream)?;
-        if !presented
-            .is_some_and(|it| it.certificate.server_datacenters(domain).contains(&datacenter))
-        {
+        let served = presented.as_ref().map(|it| it.certificate.server_datacenters(domain));
+        let served = served.unwrap_or_default();
+        if is_of_datacenter && served.is_empty() {
+            return Err(io::Error::other(NOT_PRIMARY));
+        }
+        if !is_of_datacenter && !served.contains(&datacenter) {
             return Err(io::Error::other(format!("it is not a server of {datacenter}")));
         }
         frame::write(&mut stream, &cbor::encode(request)).await?;
         timeout(ANSWER_MAX, read(&mut stream, GRANT_LEN_MAX)).await?
     };
-    exchange
-        .await
-        .map_err(|it| EnrollError::Unavailable(format!("{server}: {}", dial::reason(&it))))?
+    exchange.await.map_err(|error| {
+        let cause = error.get_ref().and_then(|it| it.downcast_ref());
+        let is_other = is_of_datacenter && cause.is_some_and(is_foreign_authority);
+        let reason = if is_other { NOT_PRIMARY.to_owned() } else { dial::reason(&error) };
+        EnrollError::Unavailable(format!("{server}: {reason}"))
+    })?
 }
 
 /// Reads the request of an agent within `request_max`, and sends it the answer of `enrollments`.
@@ -130,6 +143,9 @@ async fn read<T: for<'a> Decode<'a, ()>>(
 
 /// The name of the protocol inside TLS (RFC 7301).
 pub(super) const PROTOCOL: &[u8] = b"tribune/enroll";
+
+const NOT_PRIMARY: &str = "it is not a server of the primary datacenter that has created the join token. Name one with \
+                           -retry-join-wan. If the primary has moved or rotated its key since, create a new token";
 
 const TOO_OLD: &str = "the certificate of this agent expired too long ago to be renewed";
 

@@ -261,7 +261,7 @@ async fn apply(
     let attempt = draw_secret();
     let request =
         Request { node: node(1), proof, public_key: vec![], version: 0, attempt, names: vec![] };
-    let granted = enroll::send(&request, addr, (own, Some(authority(pinned).id)), "consul").await;
+    let granted = enroll::send(&request, addr, own, Some(authority(pinned).id), "consul").await;
     granted.map(|it| it.certificate).map_err(|it| it.to_string())
 }
 

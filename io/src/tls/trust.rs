@@ -32,8 +32,8 @@ pub(super) struct Trust {
     /// The names by which a client chooses among its certificates.
     hints: Vec<DistinguishedName>,
     revoked: Arc<[CertRevocationList<'static>]>,
-    /// The authority with this key is trusted too, if the other side presents its certificate.
-    pub(super) pinned: Option<KeyId>,
+    /// The authorities with these keys are trusted too, if the other side presents their certificates.
+    pub(super) pinned: Vec<KeyId>,
     /// Whether a certificate is accepted that has expired or is not valid yet. The caller then checks its dates.
     pub(super) ignores_dates: bool,
     /// Whether the other side of an incoming connection needs a certificate.
@@ -60,6 +60,11 @@ impl Trust {
         let revoked = lists.collect::<Result<_, _>>().map_err(SettingsError::Revocations)?;
         let trusted = material.trusted.clone();
         Ok(Self { trusted, anchors, revoked, is_required, ..Self::default() })
+    }
+
+    /// Trusts only the authority with this key.
+    pub(super) fn only(&self, id: KeyId) -> Self {
+        Self { pinned: vec![id], revoked: Arc::clone(&self.revoked), ..Self::default() }
     }
 
     /// Names the authorities to clients, unless they are too many for a handshake.
@@ -139,9 +144,9 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
         let mut anchors = Cow::<[TrustAnchor<'_>]>::from(&self.anchors);
-        if let Some(pinned) = self.pinned {
+        if !self.pinned.is_empty() {
             let presented = chain.iter().filter_map(|it| webpki::anchor_from_trusted_cert(it).ok());
-            anchors.to_mut().extend(presented.filter(|it| pinned == key_id(it)));
+            anchors.to_mut().extend(presented.filter(|it| self.pinned.contains(&key_id(it))));
         }
         let lists: Vec<_> = self.revoked.iter().collect();
         // An authority without a list has revoked nothing.

@@ -1,8 +1,12 @@
 //! `tribune join-token`, `evict` and `cluster-key`: the cluster's own certificate authority.
 
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tribune_api::federation::Status;
 use tribune_base::secret::Digest;
 use tribune_client::RequestError;
 use tribune_core::ORDERS_WRITES_TAG;
@@ -29,7 +33,7 @@ pub(crate) enum JoinToken {
 pub(crate) enum ClusterKey {
     /// Replace the cluster key, and the certificates, gossip keys and management token that follow from it. This deletes all join tokens
     Rotate(Plain),
-    /// Show how far a rotation is, and the nodes that it waits for
+    /// Show how far a rotation is, and the nodes and datacenters that it waits for
     Status(Show),
 }
 
@@ -48,6 +52,9 @@ pub(crate) struct Create {
     /// The name of the node, or a prefix and *.
     #[arg(long, default_value = "*", value_name = "pattern")]
     node: String,
+    /// Admit the first servers of a new datacenter with this name to the federation. They can read all global data.
+    #[arg(long, value_name = "name", conflicts_with_all = ["server", "uses", "node"], value_parser = NonEmptyStringValueParser::new())]
+    new_datacenter: Option<String>,
     #[command(flatten)]
     plain: Plain,
 }
@@ -84,6 +91,18 @@ struct Keys {
     secure: bool,
     authorities: Vec<String>,
     nodes: Vec<Row>,
+    registered_at: Option<u64>,
+    #[serde(default)]
+    datacenters: Vec<Member>,
+}
+
+/// A datacenter in the record of a secure federation.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Member {
+    name: String,
+    authorities: Vec<String>,
+    retired: bool,
 }
 
 /// A join token or a node.
@@ -112,19 +131,29 @@ impl JoinToken {
 
 impl Create {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = self.plain.connect(terminal)?;
+        let mut client = self.plain.connect(terminal)?;
+        let (role, uses) = (if self.server { "server" } else { "client" }, self.uses.to_string());
+        let mut query = vec![("ttl", &*self.ttl)];
+        let datacenter = self.new_datacenter.as_ref().map(|it| it.to_lowercase());
+        if let Some(name) = &datacenter {
+            // An earlier release has no such status, and would take the token for that of a client agent.
+            let primary = federation_status(&client)?.primary;
+            select_datacenter(&mut client, primary);
+            query.push(("new-datacenter", name));
+        } else {
+            query.extend([("role", role), ("uses", &uses), ("node", &self.node)]);
+        }
         let keys = keys(&client)?;
         // The servers refuse the token if they have no authority.
         let authority = keys.authorities.first().and_then(|it| Digest::parse(it));
-        let token = enroll::JoinToken::generate(authority.unwrap_or_default());
-        let (role, uses) = (if self.server { "server" } else { "client" }, self.uses.to_string());
-        let query = [("role", role), ("ttl", &self.ttl), ("uses", &uses), ("node", &self.node)];
+        let mut token = enroll::JoinToken::generate(authority.unwrap_or_default());
+        token.datacenter.clone_from(&datacenter);
         let created =
             client.put(&format!("/v1/operator/join-token/{}", token.secret.digest()), &query, "");
         created
             .and_then(Reply::ok)
             .map_err(|error| format!("Error creating join token: {error}"))?;
-        if keys.stage != "stable" && keys.stage != "switching" {
+        if keys.stage == "requested" || keys.stage == "distributing" {
             terminal.note("The cluster key is being rotated, which will delete this token.");
         }
         terminal.line(token.text().0);
@@ -142,12 +171,8 @@ impl ClusterKey {
         let failed = |error| format!("Error rotating cluster key: {error}");
         let datacenters =
             client.get("/v1/catalog/datacenters", &[]).and_then(Reply::json::<Vec<String>>);
-        if keys.secure && 1 < datacenters.map_err(failed)?.len() {
-            return Err(Failure::new(
-                "The key cannot be rotated: other datacenters would not trust the new CA.",
-            ));
-        }
         if keys.secure {
+            require_members(&keys, &datacenters.map_err(failed)?)?;
             require_upgraded_servers(&client)?;
         }
         let of_chart =
@@ -162,11 +187,58 @@ impl ClusterKey {
             .and_then(Reply::ok)
             .map_err(failed)?;
         terminal.line("The rotation has begun. `tribune cluster-key status` shows its progress.");
-        if keys.secure {
+        if 1 < keys.datacenters.len() {
+            terminal.line(NEW_TOKEN_IN_FEDERATION);
+        } else if keys.secure {
             terminal.line(NEW_TOKEN);
         }
         Ok(())
     }
+}
+
+/// Fails if one of these datacenters would not learn of a new authority.
+fn require_members(keys: &Keys, datacenters: &[String]) -> Result<(), Failure> {
+    if datacenters.len() < 2 {
+        return Ok(());
+    }
+    if keys.datacenters.is_empty() {
+        return Err(Failure::new(
+            "The key cannot be rotated: other datacenters would not trust the new CA. They learn it from the record of the \
+             federation. To create that, run `tribune datacenter promote` with the name of the present primary.",
+        ));
+    }
+    for name in datacenters {
+        let member = keys.datacenters.iter().find(|it| it.name == *name);
+        if member.is_none_or(|it| !it.retired && it.authorities.is_empty()) {
+            return Err(Failure::new(format!(
+                "The key cannot be rotated: {name} has not registered its CA, and would be cut off. `tribune datacenter list` \
+                 shows whether it follows the primary. If it is gone for good, run `tribune datacenter retire {name}`."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The other members, each with whether it trusts exactly the present authorities of this datacenter.
+fn other_members(mut client: Client, keys: &Keys) -> Result<Vec<(String, bool)>, String> {
+    let mut members = Vec::new();
+    if keys.datacenters.is_empty() {
+        return Ok(members);
+    }
+    let own = federation_status(&client)?;
+    for member in keys.datacenters.iter().filter(|it| !it.retired && it.name != own.datacenter) {
+        select_datacenter(&mut client, member.name.clone());
+        let theirs = federation_status(&client).ok().filter(|it| it.has_epoch_of(&own));
+        let has_copied = theirs.zip(keys.registered_at).is_some_and(|(it, at)| at <= it.copied);
+        members.push((member.name.clone(), has_copied && !member.authorities.is_empty()));
+    }
+    Ok(members)
+}
+
+/// Sends all further requests to this datacenter.
+fn select_datacenter(client: &mut Client, name: String) {
+    client.api.shared.retain(|it| it.0 != "dc");
+    client.api.shared.push(("dc", name));
 }
 
 /// Fails if a running server does not replace what follows from a key, or if the token may hide such a server.
@@ -194,7 +266,9 @@ fn require_upgraded_servers(client: &Client) -> Result<(), Failure> {
 impl Show {
     fn join_tokens(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let mut tokens = join_tokens(&self.plain.connect(terminal)?)?;
-        tokens.retain(|it| !it.has_expired() && it.uses_left != Some(0));
+        // The datacenter that has used a token may use it again.
+        tokens
+            .retain(|it| !it.has_expired() && (it.uses_left != Some(0) || it.role == "datacenter"));
         if self.format.is_json() {
             let token = |it: &Row| json!({ "ID": it.id, "Role": it.role, "Node": it.node, "UsesLeft": it.uses_left, "Expires": it.expires });
             print_json(&Vec::from_iter(tokens.iter().map(token)), terminal);
@@ -209,14 +283,18 @@ impl Show {
     }
 
     fn cluster_key(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let Keys { version, stage, authorities, mut nodes, .. } =
-            keys(&self.plain.connect(terminal)?).map_err(|error| {
-                if error.contains("ACL not found") {
-                    format!("{error}\nA rotation may have ended. {NEW_TOKEN}")
-                } else {
-                    error
-                }
-            })?;
+        let client = self.plain.connect(terminal)?;
+        let explain = |error: String| {
+            if error.contains("ACL not found") {
+                format!("{error}\nA rotation may have ended. {NEW_TOKEN}")
+            } else {
+                error
+            }
+        };
+        let keys = keys(&client).map_err(explain)?;
+        let members = other_members(client, &keys).map_err(explain)?;
+        let member_state = |is_current| if is_current { "current" } else { "awaited" };
+        let Keys { version, stage, authorities, mut nodes, .. } = keys;
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         let state = |it: &Row| match it {
             Row { evicted: true, .. } => "evicted",
@@ -227,7 +305,11 @@ impl Show {
         if self.format.is_json() {
             let node = |it: &Row| json!({ "Node": it.node, "Role": it.role, "State": state(it), "Expires": it.expires });
             let nodes = Vec::from_iter(nodes.iter().map(node));
-            let all = json!({ "Stage": stage, "Version": version, "Authorities": authorities, "Nodes": nodes });
+            let mut all = json!({ "Stage": stage, "Version": version, "Authorities": authorities, "Nodes": nodes });
+            if !members.is_empty() {
+                let member = |it: &(String, bool)| json!({ "Datacenter": it.0, "State": member_state(it.1) });
+                all["Datacenters"] = members.iter().map(member).collect();
+            }
             print_json(&all, terminal);
             return Ok(());
         }
@@ -239,6 +321,14 @@ impl Show {
         terminal.line(table::pairs(&pairs, 2) + "\n");
         let row = |it: &Row| [&it.node, &it.role, state(it), &it.expires].map(str::to_owned).into();
         terminal.table(&["Node", "Role", "State", "Expires"], nodes.iter().map(row));
+        if !members.is_empty() {
+            terminal.line("");
+            let rows = members.iter().map(|it| vec![it.0.clone(), member_state(it.1).to_owned()]);
+            terminal.table(&["Datacenter", "State"], rows);
+        }
+        if members.iter().any(|it| !it.1) {
+            terminal.note(AWAITED_MEMBERS);
+        }
         Ok(())
     }
 }
@@ -302,13 +392,27 @@ fn keys(client: &Client) -> Result<Keys, String> {
     keys.map_err(|error| format!("Error reading cluster key: {error}"))
 }
 
+fn federation_status(client: &Client) -> Result<Status, String> {
+    let status = client.get_within(STATUS_MAX, "/v1/federation/status", &[]).and_then(Reply::json);
+    status.map_err(|error| format!("Error reading the status of the federation: {error}"))
+}
+
 fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {
     let tokens = client.get("/v1/operator/join-tokens", &[]).and_then(Reply::json);
     tokens.map_err(|error| format!("Error listing join tokens: {error}"))
 }
 
+/// How long a datacenter may take to answer.
+const STATUS_MAX: Duration = Duration::from_secs(10);
+
 const NEW_TOKEN: &str = "It replaces the first management token, unless that has outlived a rotation by 0.4.0: the new one is in \
      management.token on each server.";
+
+const NEW_TOKEN_IN_FEDERATION: &str = "If this datacenter has created the first management token, the new one is in \
+     management.token on each of its servers.";
+
+const AWAITED_MEMBERS: &str = "An awaited datacenter has not copied the CAs of this one, or does not answer. If it is gone for \
+     good, run `tribune datacenter retire` with its name.";
 
 const AFTER_EVICTION: &str = "The machine still knows these secrets:
   * its join token: see `tribune join-token list` and `delete`

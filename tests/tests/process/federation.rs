@@ -3,6 +3,7 @@
 mod drill;
 mod lost;
 mod members;
+mod secure;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -11,6 +11,7 @@ mod status;
 mod write;
 
 use tribune_acl::{Needs, Resource};
+use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_state::federation::{self, Cluster, Command, Configured, LostId, Standing};
@@ -18,7 +19,7 @@ use tribune_state::{Entry, Reader, Topic};
 
 pub use self::copy::{ANY_OPEN, PageAnswer, PageRequest, is_trusted, relatives};
 pub use self::folder::FolderStatus;
-pub use self::lost::{LostChange, LostChanges, Repetition};
+pub use self::lost::{LostChange, LostChanges, Repetition, acl_row_request};
 pub use self::promotion::{Promotion, REBUILT_REMEDY, Report, Step};
 pub use self::status::{Status, rebuilt_text};
 pub use self::write::{Execution, PassedWrite, PrimaryAnswer, Progress};
@@ -112,7 +113,10 @@ impl Evaluate for Query {
                 serde_json::to_vec(&FolderStatus::of(prefix, status(WallTime(0))))
             }
             Self::Lost(after) => serde_json::to_vec(&LostChanges::of(state, after.as_deref())),
-            Self::Page(request) => return request.answer(state, cx.context),
+            Self::Page(request) => {
+                let answer = request.answer(state, cx.context)?;
+                return Ok(Answer::new(Content::None, cbor::encode(&answer)));
+            }
         };
         Ok(Answer::new(Content::Json, json.expect("all names are texts").into()))
     }

@@ -111,10 +111,13 @@ impl FederationDuty {
         }
     }
 
-    /// The datacenter to copy from. One that is to become the primary asks the previous one, and then the others in turn.
+    /// The datacenter to copy from. One that is to become the primary asks the previous one, and then the others in turn. So
+    /// does a secure one after the primary, until it has the changes of the earlier epochs. They may have that one's authority.
     fn source(&self, leader: &LeaderContext<'_>, federation: &Federation) -> Option<String> {
         let (own, epoch) = (&leader.cx.config().datacenter, federation.epoch());
-        if epoch.primary.datacenter != *own {
+        let may_distrust =
+            is_secure(leader.replica.view()) && federation.copied_in_epoch().is_none();
+        if epoch.primary.datacenter != *own && !may_distrust {
             return Some(epoch.primary.datacenter.clone());
         }
         let earlier = federation.position().lineage.epochs().iter().rev();
@@ -240,8 +243,10 @@ impl FederationDuty {
         if let Some(error) = failures.into_iter().find_map(|it| it.lasting(cx.now())) {
             let problem =
                 format!("{own} cannot copy the global data: {}.", error.trim_end_matches('.'));
-            let advice =
-                format!("Until it can, deleted tokens keep working here. {}", remedy(own, error));
+            let advice = format!(
+                "Until it can, deleted tokens keep working here. {}",
+                remedy(own, error, is_secure(state))
+            );
             findings.push(Severity::Warning.finding("global_copy_failed", own, problem, &advice));
         }
         if let Some(count) = state.federation().map(Federation::lost_count).filter(|it| *it != 0) {
@@ -258,16 +263,26 @@ impl FederationDuty {
 }
 
 /// What the operator of the datacenter `own` can do about an error of its copy.
-fn remedy(own: &str, error: &str) -> String {
+fn remedy(own: &str, error: &str, is_secure: bool) -> String {
     if error.contains(&retired_text(own)) {
         format!(
             "Stop the servers of {own}, or run `tribune datacenter retire -undo {own}` in another datacenter."
         )
     } else if error.contains(&federation::rebuilt_text(own)) {
         format!("{REBUILT_REMEDY}.")
+    } else if is_secure {
+        // The others refuse the certificates of a retired datacenter, so it gets no answer that says so.
+        format!(
+            "If {own} is retired, stop its servers, or run `tribune datacenter retire -undo {own}` in another datacenter. \
+             If the primary datacenter is lost, run `tribune datacenter promote -force`."
+        )
     } else {
         "If the primary datacenter is lost, run `tribune datacenter promote -force`.".to_owned()
     }
+}
+
+fn is_secure(state: &Snapshot) -> bool {
+    state.all().cluster_keys().is_some_and(|it| it.is_secure)
 }
 
 fn request(leader: &LeaderContext<'_>, after: Option<u64>, wait: Duration) -> PageRequest {

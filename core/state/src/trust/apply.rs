@@ -170,6 +170,12 @@ impl Table {
         now: WallTime,
     ) -> Result<(), Refusal> {
         let found = self.invitations.get(digest).filter(|(_, expires)| now < *expires);
+        if let Some(invited) = found.and_then(|it| it.0.datacenter.as_ref()) {
+            return refuse(format!(
+                "The join token is only for the new datacenter {}. Copy all of it",
+                invited.name
+            ));
+        }
         let Some((invitation, _)) = found.filter(|(it, _)| is_repeated || it.uses != Some(0))
         else {
             return refuse(INVALID_TOKEN);

@@ -12,7 +12,13 @@ fn cluster(node: &str, uses: Option<u64>) -> Store {
     let mut store = Store::default();
     let keys = Keys { version: 1, ids: vec![TOKEN], stage: Stage::Stable, is_secure: true };
     store.next(Command::SetKeys(keys));
-    let invitation = Invitation { digest: TOKEN, is_server: false, node: node.to_owned(), uses };
+    let invitation = Invitation {
+        digest: TOKEN,
+        is_server: false,
+        node: node.to_owned(),
+        uses,
+        datacenter: None,
+    };
     let invite = Command::Invite(Box::new(invitation), Duration::from_hours(1));
     assert_eq!(refusal(&mut store, 0, invite), "");
     store

@@ -2,9 +2,10 @@
 
 use tribune_base::id::Uuid;
 use tribune_base::secret::Digest;
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, WallTime};
 use tribune_state::acl::{self, AuthMethod, BindingRule, Body, GlobalMethod, Row, Token};
 use tribune_state::federation::{Cluster, Command, Configured, Federation, Member, Standing};
+use tribune_state::trust::{self, Admission, Invitation, Keys, Stage};
 use tribune_state::{Entry, Format, Store, kv};
 
 /// An old primary with a lost change and a comparison in progress.
@@ -48,6 +49,25 @@ pub(super) fn members(line: &mut impl FnMut(&str, &[u8])) {
     line("snapshot with a retired member", &snapshot(&two));
     line("reinstate", &apply(&mut one, Command::Reinstate("dc3".into())));
     assert!(record_of(&two).is_retired("dc3") && record_of(&one).member("dc3").is_some());
+}
+
+/// A datacenter that a join token admits.
+pub(super) fn admission(line: &mut impl FnMut(&str, &[u8])) {
+    let [own, other, invitation, attempt] = b"kdia".map(|it| Digest([it; 32]));
+    let keys = Keys { version: 1, ids: vec![own], stage: Stage::Stable, is_secure: true };
+    let mut one = Store::default();
+    apply(&mut one, trust::Command::SetKeys(keys));
+    apply(&mut one, Command::Begin(configured("dc1")));
+    let invited = Invitation::of_datacenter(invitation, "dc2".into());
+    let invite = trust::Command::Invite(invited.into(), Duration::from_secs(1));
+    let (datacenter, authorities) = ("dc2".to_owned(), [other].into());
+    let admit =
+        trust::Command::Admit(Admission { datacenter, invitation, attempt, authorities }.into());
+    for (name, command) in [("invite datacenter", invite), ("admit datacenter", admit)] {
+        assert_eq!(Entry::from(command.clone()).format(), Format::FIFTH);
+        line(name, &apply(&mut one, command));
+    }
+    line("snapshot with an admitted datacenter", &snapshot(&one));
 }
 
 /// An old primary whose changes beyond the fork have left two keys as the new primary has them.

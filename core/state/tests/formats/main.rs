@@ -456,7 +456,8 @@ fn trust(line: &mut impl FnMut(&str, &[u8])) {
     use tribune_state::trust::{Command, Holder, Invitation, Join, Keys, Stage};
     let digest = tribune_base::secret::Digest([b'd'; 32]);
     let keys = Keys { version: 1, ids: vec![digest], stage: Stage::Stable, is_secure: true };
-    let invitation = Invitation { digest, is_server: false, node: "*".into(), uses: Some(2) };
+    let invitation =
+        Invitation { digest, is_server: false, node: "*".into(), uses: Some(2), datacenter: None };
     let holder = Holder { id: NodeId(Uuid(1)), name: "c1".into(), is_server: false, version: 1 };
     let join = Join { holder: holder.clone(), invitation: Some(digest), attempt: digest };
     let commands = [
@@ -623,6 +624,7 @@ fn formats_keep_their_bytes() {
     fifth_format(&mut line);
     federation::record(&mut line);
     federation::members(&mut line);
+    federation::admission(&mut line);
     federation::matched_changes(&mut line);
     federation::global_auth_method(&mut line);
     history_of_keys(&mut line);

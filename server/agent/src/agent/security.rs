@@ -24,6 +24,7 @@ use tracing::{error, info, warn};
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Encryption;
+use tribune_core::background::enroll::Affiliation;
 use tribune_core::security::Security;
 use tribune_core::view::TlsStatus;
 use tribune_io::clock;
@@ -38,7 +39,7 @@ use super::task::boxed;
 use crate::config::{Config, Issuance};
 use keys::Authorities;
 pub(super) use setup::prepare;
-use store::Store;
+use store::{Federation, Store};
 
 /// The keys and certificates in use. Clones share them.
 #[derive(Clone, Debug)]
@@ -63,6 +64,8 @@ struct State {
     issued: Material,
     authorities: Arc<Authorities>,
     key_version: u64,
+    /// The other datacenters, at a server of a secure one.
+    federation: Federation,
     /// `None` until the agent runs.
     agent: Option<AgentHandle>,
 }
@@ -95,6 +98,10 @@ impl Credentials {
             changed,
         };
         if config.server {
+            if config.tls.issuance == Issuance::Secure {
+                let federation = this.store.federation()?;
+                this.state().federation = federation;
+            }
             this.use_keys(this.store.keys()?)?;
         } else if config.tls.issuance != Issuance::Off {
             let issued = this.store.identity()?.material()?;
@@ -161,9 +168,11 @@ impl Credentials {
         let mut state = self.state();
         let mut new = state.clone();
         change(&mut new);
-        let (tls, https) = new.configured.build(&new.issued, &self.config.dns.domain)?;
+        let (tls, https) = new.build(&self.config.dns.domain)?;
         // New settings replace connections and end TLS sessions, so equal ones are not applied.
-        if (&new.configured.rpc, &new.issued) != (&state.configured.rpc, &state.issued) {
+        if (&new.configured.rpc, &new.issued) != (&state.configured.rpc, &state.issued)
+            || new.federation != state.federation
+        {
             self.rpc.set_tls(tls);
         }
         if (&new.configured.https, &new.issued) != (&state.configured.https, &state.issued) {
@@ -220,6 +229,13 @@ impl Credentials {
 }
 
 impl State {
+    fn build(&self, domain: &str) -> Result<(AgentTls, Https), SettingsError> {
+        let (Configured { rpc, https }, issued) = (&self.configured, &self.issued);
+        let Affiliation { authorities, .. } = self.federation.affiliation.clone();
+        let tls = AgentTls::in_federation(&rpc.0, &issued.or(&rpc.1), domain, authorities)?;
+        Ok((tls, Https::new(&https.0, &https.1.or_missing(issued))?))
+    }
+
     fn security(&self) -> Security {
         let (settings, files) = &self.configured.rpc;
         let all = self.issued.or(files);
@@ -245,11 +261,6 @@ impl Configured {
     fn read(rpc: &Settings, https: &Settings) -> Result<Self, Failed> {
         let read = |it: &Settings| Ok::<_, SettingsError>((it.clone(), it.read()?));
         Ok(Self { rpc: read(rpc)?, https: read(https)? })
-    }
-
-    fn build(&self, issued: &Material, domain: &str) -> Result<(AgentTls, Https), SettingsError> {
-        let tls = AgentTls::new(&self.rpc.0, &issued.or(&self.rpc.1), domain)?;
-        Ok((tls, Https::new(&self.https.0, &self.https.1.or_missing(issued))?))
     }
 
     fn warn_of_expiry(&self, now: WallTime) {

@@ -52,5 +52,5 @@ pub use runtime::{
 pub(crate) use source::WatchedFiles;
 pub use source::{BuildError, Problem, Sources};
 pub use telemetry::MetricsSink;
+pub(crate) use tls::{FEDERATION, MANAGEMENT_TOKEN, SECURE_MARK};
 pub use tls::{Issuance, Tls};
-pub(crate) use tls::{MANAGEMENT_TOKEN, SECURE_MARK};

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde_json::Value;
 use tribune_io::tls::certificate::Node;
 use tribune_io::tls::enroll::JoinToken;
 use tribune_io::tls::{self, Files};
@@ -63,6 +64,11 @@ pub(super) fn with_secure_defaults(settings: &Settings) -> Settings {
     if let Some(token) = dir.and_then(|it| std::fs::read_to_string(it.join(MANAGEMENT_TOKEN)).ok())
     {
         imply("acl.tokens.initial_management", Setting::Text(token.trim().to_owned()));
+    }
+    let federation = dir.and_then(|it| std::fs::read(it.join(FEDERATION)).ok());
+    let federation: Option<Value> = federation.and_then(|it| serde_json::from_slice(&it).ok());
+    if let Some(primary) = federation.as_ref().and_then(|it| it["primary"].as_str()) {
+        imply("primary_datacenter", Setting::Text(primary.to_owned()));
     }
     all
 }
@@ -131,11 +137,35 @@ impl Checker<'_> {
         let is_explicit =
             settings.int("bootstrap_expect").is_some() || settings.flag("bootstrap").is_some();
         let is_requested = self.flag("secure", false) && settings.origin("secure") != "-secure";
-        is_requested
+        let token = settings.some_text("join_token").and_then(JoinToken::parse);
+        let is_new_datacenter = token.is_some_and(|it| it.datacenter.is_some());
+        (is_new_datacenter || is_requested && !has_join_token(settings))
             && self.flag("server", false)
             && !joins
             && !is_explicit
-            && !has_join_token(settings)
+    }
+
+    /// Reports the settings that a join token for a new datacenter lacks.
+    fn check_datacenter_token(&mut self, config: &Config) {
+        let token = config.tls.join_token.as_ref();
+        let Some(name) = token.and_then(|it| it.datacenter.as_ref()) else { return };
+        let has_addresses =
+            !config.join.retry_join_wan.is_empty() || !config.join.start_join_wan.is_empty();
+        let problem = if !config.server {
+            format!("Add -server. A client agent needs a token from `join-token create` in {name}")
+        } else if config.datacenter != *name {
+            format!("This server is in {}: add -datacenter={name}", config.datacenter)
+        } else if config.tls.issuance != Issuance::Secure {
+            "Remove secure = false".to_owned()
+        } else if !has_addresses || config.ports.serf_wan.is_none() {
+            "Name a server of the primary datacenter with -retry-join-wan, and leave ports.serf_wan on".to_owned()
+        } else {
+            return;
+        };
+        self.report(
+            "join_token",
+            format!("join_token is for a server of the new datacenter {name}. {problem}"),
+        );
     }
 
     /// Reports settings of TLS that contradict others.
@@ -206,6 +236,7 @@ impl Checker<'_> {
         for (_, path, message) in problems.into_iter().filter(|it| it.0) {
             self.report(path, message);
         }
+        self.check_datacenter_token(config);
         self.check_certificates(config);
         self.check_bypasses(config);
     }
@@ -327,6 +358,9 @@ impl Checker<'_> {
 
 /// The file in the data directory of an agent that belongs to a secure cluster.
 pub(crate) const SECURE_MARK: &str = "tls/secure";
+
+/// The file in the data directory with what a server of a secure cluster knows about its federation.
+pub(crate) const FEDERATION: &str = "tls/federation.json";
 
 /// The file in the data directory with the first management token of a secure cluster.
 pub(crate) const MANAGEMENT_TOKEN: &str = "management.token";

@@ -8,21 +8,19 @@ use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::{Access, Caller, Resource};
+use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
-use tribune_base::{bug, cbor};
 use tribune_state::Snapshot;
 use tribune_state::acl::{AuthMethod, Body, Kind, Row};
-use tribune_state::federation::{self, Command, Epoch, Lineage, Member, Name, Page};
+use tribune_state::federation::{self, Command, Epoch, Federation, Lineage, Member, Name, Page};
 
 use super::{Query, rebuilt_text};
-use crate::evaluate::Answer;
 use crate::plan::{Context, Read, Write, WriteAnswer};
 use crate::v1::acl::AgentToken;
 use crate::v1::acl::secret::no_cluster_key;
 use crate::wire::error::Error;
-use crate::wire::http::Content;
 
 /// The request.
 #[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
@@ -67,6 +65,9 @@ pub struct PageAnswer {
     /// The credentials of the auth methods in the page, by their ids.
     #[n(5)]
     credentials: Vec<(Uuid, Secret)>,
+    /// How far the source has the changes, if it has the caller's epoch. The rotation of a cluster key waits for that.
+    #[n(6)]
+    pub copied: Option<u64>,
 }
 
 /// Among [`relatives`], each datacenter that has neither access control nor another one as its `primary_datacenter`.
@@ -173,7 +174,12 @@ impl PageRequest {
         own.epoch().number < epoch.number || own.epoch() == epoch && !has_news
     }
 
-    pub(super) fn answer(&self, state: &Snapshot, context: &Context) -> Result<Answer, Error> {
+    /// The answer of the datacenter with this state.
+    ///
+    /// # Errors
+    ///
+    /// This server has no key for a credential in the page.
+    pub fn answer(&self, state: &Snapshot, context: &Context) -> Result<PageAnswer, Error> {
         let other = state.federation().filter(|it| Some(it.epoch()) != self.epoch.as_ref());
         let mut page = self.after.and_then(|it| state.page_after(it));
         let mut credentials = Vec::new();
@@ -189,14 +195,17 @@ impl PageRequest {
                 None => {}
             }
         }
-        let answer = PageAnswer {
+        Ok(PageAnswer {
             lineage: other.map(|it| it.position().lineage.clone()),
             page,
             token: own_token(context),
             is_open: relatives(state, context).contains(ANY_OPEN),
             credentials,
-        };
-        Ok(Answer::new(Content::None, cbor::encode(&answer)))
+            copied: state
+                .federation()
+                .filter(|_| other.is_none())
+                .and_then(Federation::copied_in_epoch),
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use super::{Query, datacenter};
 use crate::ask::Ask;
 use crate::plan::Plan;
 use crate::wire::error::Error;
+use crate::wire::http::{Method, OwnedRequest, Request};
 
 /// The answer of `/v1/federation/lost`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -195,7 +196,7 @@ impl Repetition {
     fn of_row(row: &AclRow) -> Self {
         Self {
             method: "PUT".to_owned(),
-            path: "/v1/federation/acl-row".to_owned(),
+            path: ACL_ROW.to_owned(),
             query: String::new(),
             body: json::base64(&cbor::encode(row)),
         }
@@ -232,6 +233,23 @@ pub(super) fn write_member(ask: &Ask<'_>) -> Result<Plan, Error> {
     ask.commit(Command::Register(datacenter(ask)?, member))
 }
 
+/// The request of the server `node` that creates or deletes a global row. `None`: the command does neither.
+pub fn acl_row_request(
+    state: &Snapshot,
+    command: &acl::Command,
+    node: &str,
+) -> Option<OwnedRequest> {
+    let (row, is_deletion) = if let acl::Command::Create(row) = command {
+        (row.without_sealed(), false)
+    } else if let acl::Command::Delete(key) = command {
+        (state.all().acl_row(*key)?.without_sealed(), true)
+    } else {
+        return None;
+    };
+    let body = cbor::encode(&AclRow { row, exists: is_deletion, is_deletion });
+    Some(Request::new(Method::Put, ACL_ROW, "", body).to_owned(node))
+}
+
 pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
     if !ask.context.acl.is_on() {
         return Err(Error::NoAcl);
@@ -248,6 +266,8 @@ pub(super) fn write_acl_row(ask: &Ask<'_>) -> Result<Plan, Error> {
         acl::Command::Create(row.into())
     })
 }
+
+const ACL_ROW: &str = "/v1/federation/acl-row";
 
 const NOT_LOST: &str = "The body is not that of a lost change";
 

@@ -52,6 +52,11 @@ impl Evaluate for Query {
         Ok(json.into())
     }
 
+    fn is_cacheable(&self) -> bool {
+        // Its answer also changes with the record of the federation.
+        *self != Self::ClusterKey
+    }
+
     fn is_discovery(&self) -> bool {
         false
     }

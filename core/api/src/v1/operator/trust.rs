@@ -2,8 +2,10 @@
 
 use tribune_base::duration;
 use tribune_base::secret::Digest;
-use tribune_state::Reader;
-use tribune_state::trust::{Command, Invitation, Row, Stage};
+use tribune_base::time::Duration;
+use tribune_state::federation::{self, Federation};
+use tribune_state::trust::{Command, Invitation, KeyId, MemberAuthorities, Row, Stage};
+use tribune_state::{Entry, Reader};
 
 use crate::ask::Ask;
 use crate::plan::Plan;
@@ -14,6 +16,9 @@ use crate::wire::json::{Json, object};
 pub(super) fn invite(ask: &Ask<'_>) -> Result<Plan, Error> {
     let ttl = duration::parse(ask.filled("ttl").unwrap_or("24h")).ok().filter(|it| !it.is_zero());
     let ttl = ttl.ok_or_else(|| Error::bad("Invalid ttl: use a duration such as 30m"))?;
+    if let Some(name) = ask.filled("new-datacenter") {
+        return invite_datacenter(ask, name, ttl);
+    }
     let node = ask.filled("node").unwrap_or("*");
     if NODE_LEN_MAX < node.len() || node.strip_suffix('*').unwrap_or(node).contains('*') {
         return Err(Error::bad("Invalid node: use a name, or a prefix and *"));
@@ -27,8 +32,24 @@ pub(super) fn invite(ask: &Ask<'_>) -> Result<Plan, Error> {
         },
         node: node.to_owned(),
         uses: ask.number("uses")?.filter(|it| *it != 0),
+        datacenter: None,
     };
     ask.commit(Command::Invite(Box::new(invitation), ttl))
+}
+
+/// The first such token creates the record of the federation.
+fn invite_datacenter(ask: &Ask<'_>, name: &str, ttl: Duration) -> Result<Plan, Error> {
+    if ["role", "node", "uses"].iter().any(|it| ask.filled(it).is_some()) {
+        return Err(Error::bad("A join token for a new datacenter has no role, node or uses"));
+    }
+    let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-_".contains(&it);
+    if NODE_LEN_MAX < name.len() || !name.bytes().all(is_allowed) {
+        return Err(Error::bad("Invalid name of a datacenter: use only [a-z0-9-_]"));
+    }
+    let begin = federation::Command::Begin(ask.context.configured().into());
+    let invitation = Invitation::of_datacenter(digest(ask)?, name.to_owned());
+    let commands = vec![begin.into(), Command::Invite(invitation.into(), ttl).into()];
+    ask.commit(Entry { atomic: true, ..commands.into() })
 }
 
 pub(super) fn revoke(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -55,7 +76,12 @@ pub(super) fn join_tokens(state: Reader<'_>) -> Json {
 
 pub(super) fn cluster_key(state: Reader<'_>) -> Result<Json, Error> {
     let keys = state.cluster_keys().ok_or(Error::PermissionDenied)?;
+    let record = state.snapshot().federation().filter(|_| keys.is_secure);
+    let own = record.and_then(|it| it.member(&it.position().own.datacenter));
+    let lists_old_key =
+        own.is_some_and(|it| it.authorities.iter().any(|it| !keys.ids.contains(it)));
     let stage = match keys.stage {
+        Stage::Stable if lists_old_key => "withdrawing",
         Stage::Stable => "stable",
         Stage::Requested => "requested",
         Stage::Distributing => "distributing",
@@ -67,7 +93,35 @@ pub(super) fn cluster_key(state: Reader<'_>) -> Result<Json, Error> {
         "Secure": keys.is_secure,
         "Authorities": keys.ids.iter().map(Digest::to_string).collect::<Vec<_>>(),
         "Nodes": state.holders().collect::<Vec<_>>(),
+        "RegisteredAt"?: record.and(state.snapshot().keys_registered_at()).unwrap_or(0),
+        "Datacenters"?: record.map(datacenters).unwrap_or_default(),
     }))
+}
+
+/// A datacenter in the record of the federation.
+struct Datacenter {
+    name: String,
+    authorities: Vec<String>,
+    is_retired: bool,
+}
+
+fn datacenters(record: &Federation) -> Vec<Datacenter> {
+    let mut all = MemberAuthorities::of(record).datacenters;
+    for name in record.member_names() {
+        all.entry(name.to_owned()).or_default();
+    }
+    let mut rows = Vec::new();
+    for (name, ids) in all {
+        let authorities = ids.iter().map(KeyId::to_string).collect();
+        rows.push(Datacenter { is_retired: record.is_retired(&name), name, authorities });
+    }
+    rows
+}
+
+object! { Datacenter, it =>
+    "Name": it.name,
+    "Authorities": it.authorities,
+    "Retired": it.is_retired,
 }
 
 /// A join token with its expiry.
@@ -75,9 +129,9 @@ struct JoinToken<'a>(&'a Invitation, String);
 
 object! { JoinToken<'_>, it =>
     "ID": it.0.digest.to_string(),
-    "Role": role(it.0.is_server),
-    "Node": it.0.node,
-    "UsesLeft": it.0.uses,
+    "Role": if it.0.datacenter.is_some() { "datacenter" } else { role(it.0.is_server) },
+    "Node": it.0.datacenter.as_ref().map_or(it.0.node.as_str(), |it| it.name.as_str()),
+    "UsesLeft": it.0.datacenter.as_ref().map(|it| u64::from(it.attempt.is_none())).or(it.0.uses),
     "Expires": it.1,
 }
 

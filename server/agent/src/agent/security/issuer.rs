@@ -4,7 +4,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::info;
 use tribune_base::secret::Secret;
-use tribune_core::background::admission::{AdmissionStep, Issuer, Offer};
+use tribune_core::background::admission::{AdmissionStep, Issuer, Offer, grant_datacenter};
 use tribune_core::background::enroll::{EnrollError, Enrollment, Grant, Proof};
 use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
@@ -46,6 +46,10 @@ impl Credentials {
             .step(enrollment, asked, agent.now())?;
             match step {
                 AdmissionStep::Wait(pause) => sleep(pause).await,
+                AdmissionStep::Admit(call) => {
+                    let reply = agent.submit(call).await;
+                    return grant_datacenter(reply, &agent.view(), gossip_keys(&self.guards.1));
+                }
                 AdmissionStep::Sign(subject, call, it) => break (authorities, subject, call, it),
             }
         };
@@ -57,6 +61,7 @@ impl Credentials {
             authorities: authorities.certificates(),
             cluster_keys: authorities.keys.clone(),
             gossip_keys: (gossip_keys(&self.guards.0), gossip_keys(&self.guards.1)),
+            federation: self.state().federation.affiliation.clone(),
         };
         approval.grant(reply, offer)
     }
@@ -70,6 +75,10 @@ fn record(
 ) {
     let (node, address) = (request.node.to_string(), address.to_string());
     let decision = match error {
+        None if matches!(request.proof, Proof::DatacenterToken(..)) => {
+            info!(datacenter = request.node.datacenter, address, "admitted a datacenter");
+            "allowed"
+        }
         None if request.proof != Proof::Certificate => {
             info!(
                 node = request.node.name,

@@ -103,8 +103,11 @@ impl Credentials {
     pub(super) async fn maintain_keys(self, agent: AgentHandle) {
         let changes = async {
             loop {
-                agent.trust_changed().await;
-                self.changed.notify_one();
+                self.follow_members(&agent);
+                tokio::select! {
+                    () = agent.trust_changed() => self.changed.notify_one(),
+                    () = agent.federation_changed() => {}
+                }
             }
         };
         let renewals = async {
@@ -121,6 +124,25 @@ impl Credentials {
             }
         };
         tokio::join!(self.execute_tasks(&agent), changes, renewals);
+    }
+
+    /// Trusts the authorities in the record of the federation, and stores them for the next start.
+    fn follow_members(&self, agent: &AgentHandle) {
+        let updated =
+            self.state().federation.affiliation.authorities.updated(&agent.view().snapshot);
+        let is_secure = self.config.tls.issuance == Issuance::Secure;
+        let Some(authorities) = updated.filter(|_| is_secure) else { return };
+        // A full disk must not keep an old authority trusted.
+        let stored = block_in_place(|| {
+            self.update(|it| it.federation.affiliation.authorities = authorities)?;
+            let federation = self.state().federation.clone();
+            self.store.write_federation(&federation)
+        });
+        match stored {
+            Ok(()) => info!("this server trusts the current CAs of the datacenters"),
+            Err(error) => warn!("cannot store the CAs of the datacenters: {error}"),
+        }
+        self.changed.notify_one();
     }
 
     async fn execute_tasks(&self, agent: &AgentHandle) {

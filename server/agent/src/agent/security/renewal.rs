@@ -60,6 +60,12 @@ impl<'a> Courier<'a> {
         }
     }
 
+    /// The pool whose addresses are those of the servers to ask. A new datacenter asks the primary one.
+    pub(super) fn pool(&self) -> Pool {
+        let is_of_datacenter = matches!(self.applicant.token, Some(Proof::DatacenterToken(..)));
+        Pool::all(self.config).remove(is_of_datacenter.into())
+    }
+
     pub(super) fn now(&self) -> Instant {
         Instant::START + self.created.elapsed()
     }
@@ -71,7 +77,7 @@ impl<'a> Courier<'a> {
         apply: impl Fn(Vec<SocketAddr>) -> Application,
         previous: Option<&Identity>,
     ) -> Result<(Identity, Grant), EnrollError> {
-        let mut search = Pool::all(self.config)[0].search();
+        let mut search = self.pool().search();
         loop {
             let result = self.deliver(apply(search.next().await), previous).await;
             if search.is_complete() || !matches!(result, Err(EnrollError::Unavailable(_))) {
@@ -95,11 +101,12 @@ impl<'a> Courier<'a> {
             step = match step {
                 ApplicationStep::Ask(server, request) => {
                     let is_renewal = application.presents_certificate();
-                    let trust = if is_renewal { (&certified, None) } else { (&self.files, pinned) };
-                    let answer =
-                        enroll::send(&request, server, trust, &self.config.dns.domain).await;
+                    let (material, pinned) =
+                        if is_renewal { (&certified, None) } else { (&self.files, pinned) };
+                    let domain = &self.config.dns.domain;
+                    let answer = enroll::send(&request, server, material, pinned, domain).await;
                     if application.has_met_silence(&answer, self.now()) {
-                        application.start_over(Pool::all(self.config)[0].named_addresses().await);
+                        application.start_over(self.pool().named_addresses().await);
                     }
                     application.on_answer(answer, self.now())
                 }

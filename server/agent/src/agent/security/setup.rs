@@ -1,4 +1,5 @@
-//! The first start of an agent with the cluster's own authority: it founds a cluster, or joins one.
+//! The first start of an agent with the cluster's own authority: it founds a cluster, or joins one. A new cluster
+//! may also join a federation.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
@@ -8,23 +9,23 @@ use tracing::{error, info, warn};
 use tribune_acl::{Caller, ClusterKey, ClusterKeys};
 use tribune_api::acl::{AgentToken, Settings};
 use tribune_base::id::Uuid;
-use tribune_base::secret::Secret;
+use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_core::background::enroll::{commit, committed};
 use tribune_core::background::renewal::renews_at_start;
 use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
+use tribune_io::tls::Material;
 use tribune_io::tls::certificate::Node;
-use tribune_io::tls::enroll::{EnrollError, JoinToken};
-use tribune_io::tls::issue::management_token;
+use tribune_io::tls::enroll::{EnrollError, Grant, JoinToken, Proof};
+use tribune_io::tls::issue::{Authority, derive_token, management_token};
 use tribune_io::{clock, entropy};
 use tribune_state::trust::{Command, Invitation};
 
 use super::keys::gossip_keys;
 use super::renewal::Courier;
-use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
+use super::store::{self, Federation, IDENTITY, Identity, JOIN_TOKEN, KEYS, Store};
 use super::{Credentials, DAY, own_node};
-use crate::agent::join::Pool;
 use crate::agent::restore::Restored;
 use crate::agent::{ConfigLoader, Failed};
 use crate::config::{Config, Issuance, MANAGEMENT_TOKEN, SECURE_MARK};
@@ -51,15 +52,31 @@ pub(in crate::agent) async fn prepare(
     }
     let reload = || loader().map_err(|it| Failed::new("configuration", it));
     let is_prepared = store.has(if config.server { KEYS } else { IDENTITY });
+    let datacenter_token = config.tls.join_token.as_ref().filter(|it| it.datacenter.is_some());
     if is_prepared && (store.has(SECURE_MARK) || !is_secure) {
         if !config.server {
             resume(&config, &store, node).await?;
+        } else if let Some(token) = datacenter_token
+            && store.federation()?.token != Some(token.secret.digest())
+        {
+            // This datacenter works alone too, and may be a member already.
+            match add_datacenter(&config, &store, node, token, Patience::Once).await {
+                Ok(()) => return reload(),
+                Err(error) => warn!("{error}. The next start tries again"),
+            }
         } else if restored.core.raft.snapshot.is_none() && restored.core.raft.entries.is_empty() {
             warn_of_ignored_key(&config, &store);
         }
         return if is_recoverable { Ok(config) } else { reload() };
     }
-    if config.server && config.tls.join_token.is_none() {
+    if let Some(token) = datacenter_token {
+        // An admitted key must survive a crash. One from a file does, and the operator may still have to correct that.
+        if config.tls.cluster_key_file.is_none() {
+            store_first_keys(&config, &store)?;
+        }
+        add_datacenter(&config, &store, node, token, Patience::UntilAnswered).await?;
+        found(&reload()?, &store)?;
+    } else if config.server && config.tls.join_token.is_none() {
         found(&config, &store)?;
     } else {
         join(&config, &store, node).await?;
@@ -89,8 +106,7 @@ pub(super) fn first_keys(config: &Config) -> Result<ClusterKeys, Failed> {
     }
 }
 
-/// Derives the secrets of a new cluster from its key, so that servers with the same key agree on them.
-fn found(config: &Config, store: &Store) -> Result<(), Failed> {
+fn store_first_keys(config: &Config, store: &Store) -> Result<(), Failed> {
     if !store.has(KEYS) {
         let is_first = config.bootstrap_expect == 1 && !store.has(SECURE_MARK);
         if !is_first && config.tls.cluster_key_file.is_none() {
@@ -100,6 +116,12 @@ fn found(config: &Config, store: &Store) -> Result<(), Failed> {
         }
         store.write_keys(&first_keys(config)?)?;
     }
+    Ok(())
+}
+
+/// Derives the secrets of a new cluster from its key, so that servers with the same key agree on them.
+fn found(config: &Config, store: &Store) -> Result<(), Failed> {
+    store_first_keys(config, store)?;
     if config.bootstrap_expect == 1 && !store.has(SECURE_MARK) {
         // The empty file tells the running server to create the token.
         store.write(JOIN_TOKEN, "")?;
@@ -122,40 +144,83 @@ fn found(config: &Config, store: &Store) -> Result<(), Failed> {
 
 /// Asks the servers for a certificate and the keys until one answers.
 async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
-    let (pool, started) = (Pool::all(config).remove(0), Instant::now());
+    const FAILURE: &str = "cannot get a certificate";
     if config.join.retry_join.is_empty() && config.join.start_join.is_empty() {
-        return Err(Failed::new("cannot get a certificate", "name a server with -retry-join"));
+        return Err(Failed::new(FAILURE, "name a server with -retry-join"));
     }
     let courier =
         Courier::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
-    let mut tries = 0;
-    let (identity, grant) = loop {
-        let apply = |found| courier.applicant.clone().join(found, courier.now());
-        let error = match courier.deliver_to_retry_join(apply, None).await {
-            Ok(joined) => break joined,
-            Err(error) => error,
-        };
-        tries += 1;
-        match (&error, pool.pause(tries, started.elapsed())) {
-            (EnrollError::Unavailable(_), Some(pause)) => {
-                warn!(retry_in = ?pause, "cannot get a certificate: {error}");
-                sleep(pause).await;
-            }
-            _ => return Err(Failed::new("cannot get a certificate", error)),
-        }
-    };
-    for (name, keys) in [(file::LAN, &grant.lan_keys), (file::WAN, &grant.wan_keys)] {
-        let mut keys = keys.iter().filter_map(|it| Key::parse(&it.0).ok());
-        let Some(mut keyring) = keys.next().map(Keyring::new) else { continue };
-        keys.for_each(|it| keyring.install(it));
-        file::save(&store.path(name), &keyring).map_err(|it| Failed::new("encrypt", it))?;
-    }
+    let (identity, grant) = apply(&courier, Patience::UntilAnswered, FAILURE).await?;
+    store_grant(store, &grant, None)?;
     info!("the cluster has admitted this agent");
     if config.server {
         store.write_keys(&ClusterKeys(grant.cluster_keys.into()))
     } else {
         store.write_identity(&identity)
     }
+}
+
+/// Trades the authorities of this datacenter for the keys of the WAN pool and the authorities of the members.
+async fn add_datacenter(
+    config: &Config,
+    store: &Store,
+    node: Node,
+    token: &JoinToken,
+    patience: Patience,
+) -> Result<(), Failed> {
+    let keys = if store.has(KEYS) { store.keys()? } else { first_keys(config)? };
+    let authorities = keys.0.iter().map(|it| Authority::derive(it).id).collect();
+    let mut courier = Courier::new(config, node, Material::default());
+    courier.applicant.token = Some(Proof::DatacenterToken(token.secret.clone(), authorities));
+    courier.applicant.attempt = Secret(derive_token(&keys.0[0], "admission").to_string());
+    let (_, grant) = apply(&courier, patience, "cannot join the federation").await?;
+    store_grant(store, &grant, Some(token.secret.digest()))?;
+    info!("the primary datacenter has admitted this one");
+    Ok(())
+}
+
+/// How often an agent asks the servers.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Patience {
+    Once,
+    UntilAnswered,
+}
+
+/// Applies with the token. `failure` begins the text of each error.
+async fn apply(
+    courier: &Courier<'_>,
+    patience: Patience,
+    failure: &str,
+) -> Result<(Identity, Grant), Failed> {
+    let (pool, started) = (courier.pool(), Instant::now());
+    let mut tries = 0;
+    loop {
+        let apply = |found| courier.applicant.clone().join(found, courier.now());
+        let error = match courier.deliver_to_retry_join(apply, None).await {
+            Ok(joined) => return Ok(joined),
+            Err(error) => error,
+        };
+        tries += 1;
+        match (&error, pool.pause(tries, started.elapsed())) {
+            (EnrollError::Unavailable(_), Some(pause)) if patience == Patience::UntilAnswered => {
+                warn!(retry_in = ?pause, "{failure}: {error}");
+                sleep(pause).await;
+            }
+            _ => return Err(Failed::new(failure, error)),
+        }
+    }
+}
+
+/// Stores the gossip keys and the federation. `token` has added this datacenter.
+fn store_grant(store: &Store, grant: &Grant, token: Option<Digest>) -> Result<(), Failed> {
+    for (name, keys) in [(file::LAN, &grant.lan_keys), (file::WAN, &grant.wan_keys)] {
+        let mut keys = keys.iter().filter_map(|it| Key::parse(&it.0).ok());
+        let Some(mut keyring) = keys.next().map(Keyring::new) else { continue };
+        keys.for_each(|it| keyring.install(it));
+        file::save(&store.path(name), &keyring).map_err(|it| Failed::new("encrypt", it))?;
+    }
+    let Some(affiliation) = grant.federation.clone() else { return Ok(()) };
+    store.write_federation(&Federation { affiliation, token })
 }
 
 /// Checks the stored certificate of a client agent. Tries to renew one that is not valid now, so that the first join succeeds.
@@ -199,6 +264,7 @@ impl Credentials {
             is_server: false,
             node: "*".to_owned(),
             uses: None,
+            datacenter: None,
         };
         let Secret(token) = token.text();
         let call = commit(Caller::UNRESTRICTED, Command::Invite(Box::new(invitation), DAY));

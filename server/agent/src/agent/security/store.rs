@@ -1,18 +1,22 @@
 //! The keys and certificates in the data directory. Only the owner of the files can read them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tribune_acl::ClusterKeys;
 use tribune_base::json;
+use tribune_base::secret::Digest;
+use tribune_core::background::enroll::Affiliation;
 use tribune_core::background::renewal::Standing;
 use tribune_io::disk::storage;
 use tribune_io::tls::Material;
 use tribune_io::tls::issue::parse_keys;
+use tribune_state::trust::MemberAuthorities;
 
 use crate::agent::{Failed, read_optional};
-use crate::config::Config;
+use crate::config::{Config, FEDERATION};
 
 /// The data directory. In development mode there is none, and nothing is stored.
 #[derive(Clone, Debug)]
@@ -31,6 +35,24 @@ pub(super) struct Identity {
     pub(super) confirmed: u64,
     /// Servers to ask if the gossip pool has none.
     pub(super) servers: Vec<SocketAddr>,
+}
+
+/// What a server has stored about its federation.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Federation {
+    pub(super) affiliation: Affiliation,
+    /// The digest of the join token with which this server has added its datacenter.
+    pub(super) token: Option<Digest>,
+}
+
+/// The same in its file. The configuration reads `primary` too.
+#[derive(Deserialize, Serialize)]
+struct FederationFile {
+    primary: Option<String>,
+    token: Option<String>,
+    epoch: u64,
+    number: u64,
+    authorities: BTreeMap<String, Vec<String>>,
 }
 
 impl Store {
@@ -65,6 +87,34 @@ impl Store {
         self.write(KEYS, &keys.0.iter().map(|it| json::base64(&it.0) + "\n").collect::<String>())
     }
 
+    /// Empty if there is no file.
+    pub(super) fn federation(&self) -> Result<Federation, Failed> {
+        if !self.has(FEDERATION) {
+            return Ok(Federation::default());
+        }
+        let file = serde_json::from_str(&read(&self.path(FEDERATION))?).ok();
+        file.and_then(Federation::parse).ok_or_else(|| {
+            let advice = "the file is damaged. Replace it by that of another server of this datacenter, or delete it";
+            Failed::new(FEDERATION, advice)
+        })
+    }
+
+    pub(super) fn write_federation(&self, federation: &Federation) -> Result<(), Failed> {
+        let Affiliation { primary, authorities: members } = &federation.affiliation;
+        let mut authorities = BTreeMap::new();
+        for (name, ids) in &members.datacenters {
+            authorities.insert(name.clone(), ids.iter().map(Digest::to_string).collect());
+        }
+        let file = FederationFile {
+            primary: primary.clone(),
+            token: federation.token.as_ref().map(Digest::to_string),
+            epoch: members.epoch,
+            number: members.number,
+            authorities,
+        };
+        self.write(FEDERATION, &serde_json::to_string(&file).expect("all fields have a JSON form"))
+    }
+
     pub(super) fn identity(&self) -> Result<Identity, Failed> {
         serde_json::from_str(&read(&self.path(IDENTITY))?).map_err(|_| damaged_identity())
     }
@@ -72,6 +122,20 @@ impl Store {
     pub(super) fn write_identity(&self, identity: &Identity) -> Result<(), Failed> {
         self.write(AUTHORITIES, &identity.authorities)?;
         self.write(IDENTITY, &serde_json::to_string(identity).expect("all fields have a JSON form"))
+    }
+}
+
+impl Federation {
+    fn parse(file: FederationFile) -> Option<Self> {
+        let FederationFile { primary, token, epoch, number, authorities } = file;
+        let mut datacenters = BTreeMap::new();
+        for (name, ids) in authorities {
+            datacenters
+                .insert(name, ids.iter().map(|it| Digest::parse(it)).collect::<Option<_>>()?);
+        }
+        let authorities = MemberAuthorities { epoch, number, datacenters };
+        let token = token.as_deref().and_then(Digest::parse);
+        Some(Self { affiliation: Affiliation { primary, authorities }, token })
     }
 }
 

@@ -152,6 +152,7 @@ impl World {
             is_server,
             node: node.to_owned(),
             uses,
+            datacenter: None,
         };
         let command = Command::Invite(Box::new(invitation.clone()), ttl);
         tokens.push(JoinToken {

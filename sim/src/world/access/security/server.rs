@@ -5,7 +5,7 @@ use tribune_base::id::Index;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::background::admission::{AdmissionStep, Issuer, Offer};
-use tribune_core::background::enroll::Enrollment;
+use tribune_core::background::enroll::{Affiliation, Enrollment};
 use tribune_core::background::keys::{
     CLOCK_INTERVAL, Keeper, KeyTask, Stored, renews_own_certificate,
 };
@@ -124,6 +124,7 @@ impl World {
             Ok(AdmissionStep::Wait(pause)) => {
                 self.later(n, pause, move |world| world.admit_node(n, serial, enrollment, asked));
             }
+            Ok(AdmissionStep::Admit(_)) => unreachable!("no datacenter of this model is new"),
             Ok(AdmissionStep::Sign(subject, call, approval)) => {
                 let node = subject.node.expect("the certificate names a node");
                 let signed = Certificate::sign(node, stored[0], self.wall(n));
@@ -138,6 +139,7 @@ impl World {
                         authorities,
                         cluster_keys,
                         gossip_keys: (lan, Vec::new()),
+                        federation: Affiliation::default(),
                     };
                     world.send_answer(n, serial, approval.grant(reply, offer));
                 });

@@ -106,13 +106,10 @@ fn last<'a>(row: &Row<'a>) -> Result<&'a Listed, String> {
             && it.change.repetition != last.change.repetition
             && !is_ordered
     };
-    match row.iter().find(is_rival) {
-        Some(rival) => Err(format!(
-            "it differs between {} and {}. Choose one with -datacenter",
-            rival.datacenter, last.datacenter
-        )),
-        None => Ok(last),
-    }
+    let Some(rival) = row.iter().find(is_rival) else { return Ok(last) };
+    let mut names = [&rival.datacenter, &last.datacenter];
+    names.sort();
+    Err(format!("it differs between {} and {}. Choose one with -datacenter", names[0], names[1]))
 }
 
 /// Handles rows in their order, and several of one kind at once. Returns how many are done, and why others stay.

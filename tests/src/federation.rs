@@ -62,11 +62,13 @@ fn prepare(number: usize, place: &Place) -> Agent {
     server
 }
 
-/// Waits until a server has a leader, and accepts the management token.
+/// Waits until a server has a leader, and accepts requests and commands with the management token.
 pub fn wait_for_tokens(server: &Agent) {
     eventually("the server has a leader and the token", || {
         server.try_call("GET", "/v1/acl/tokens", b"").is_ok_and(|it| it.status == 200)
     });
+    // A new server gets its certificate only after its election.
+    eventually("commands reach the server", || server.cli(&["members"]).status.success());
 }
 
 /// Whether a server knows the token with this secret.

@@ -217,7 +217,7 @@ impl Keeper {
             match federated::body_of(reply) {
                 Ok(_) => (_, *tries) = (calls.pop_front(), 0),
                 Err(failure) if GOSSIP_TRIES <= *tries => {
-                    self.work[0] = keeps_wan_key(&failure).into()
+                    self.work[0] = keeps_wan_key(&failure).into();
                 }
                 Err(_) => {}
             }

@@ -93,7 +93,7 @@ pub(super) fn cluster_key(state: Reader<'_>) -> Result<Json, Error> {
         "Secure": keys.is_secure,
         "Authorities": keys.ids.iter().map(Digest::to_string).collect::<Vec<_>>(),
         "Nodes": state.holders().collect::<Vec<_>>(),
-        "RegisteredAt"?: record.and(state.snapshot().keys_registered_at()).unwrap_or(0),
+        "RegisteredAt"?: record.and_then(|_| state.snapshot().keys_registered_at()).unwrap_or(0),
         "Datacenters"?: record.map(datacenters).unwrap_or_default(),
     }))
 }

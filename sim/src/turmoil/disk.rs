@@ -196,8 +196,9 @@ impl State {
     }
 
     fn write(&mut self, segment: SegmentId, begins: Index, offset: u64, bytes: &[u8]) {
-        let new =
-            || Segment { begins, written: vec![0; SEGMENT], synced: vec![0; SEGMENT], dirty: 0..0 };
+        // A large batch begins a segment that has room for it.
+        let len = SEGMENT.max(bytes.len().next_multiple_of(SECTOR));
+        let new = || Segment { begins, written: vec![0; len], synced: vec![0; len], dirty: 0..0 };
         let segment = self.segments.entry(segment).or_insert_with(new);
         let range = offset as usize..offset as usize + bytes.len();
         segment.written[range.clone()].copy_from_slice(bytes);
@@ -265,7 +266,6 @@ impl Writer {
         let at = if fits {
             at
         } else {
-            assert!(Tail::BEGIN_LEN + len <= SEGMENT, "a batch of {len} bytes is too large");
             self.tail.begin(SegmentId(at.segment.0 + 1), &mut bytes);
             let mut at = self.tail.position();
             at.offset = 0;

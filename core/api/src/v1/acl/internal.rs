@@ -9,6 +9,7 @@ use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor, json};
 use tribune_state::Snapshot;
 use tribune_state::acl::{ANONYMOUS_SECRET, Row, RowKey};
+use tribune_state::federation::Name;
 
 use super::{Mode, Query};
 use crate::ask::Ask;
@@ -154,7 +155,13 @@ impl Changes {
         let is_copied =
             |it: &&Row| it.is_global() && (it.token().is_some() || it.global_method().is_none());
         let global = || cx.snapshot.acl_rows().filter(|it| is_copied(it) || bug!(A10));
-        let written = global().filter(|it| after < it.modify).map(Row::without_sealed).collect();
+        // The caller has no record, so it could not list a revocation that such a row would undo.
+        let is_lost =
+            |it: &Row| state.federation().is_some_and(|own| own.has_lost(&Name::Acl(it.key())));
+        let written = global()
+            .filter(|it| after < it.modify && !is_lost(it))
+            .map(Row::without_sealed)
+            .collect();
         let remaining = (after == Index(0) || after < state.acl_status().removed)
             .then(|| global().map(Row::key).collect());
         Answer::new(Content::None, cbor::encode(&Self { written, remaining }))

@@ -178,8 +178,16 @@ impl PageRequest {
     ///
     /// # Errors
     ///
-    /// This server has no key for a credential in the page.
+    /// The caller was retired while it waited, or this server has no key for a credential in the page.
     pub fn answer(&self, state: &Snapshot, context: &Context) -> Result<PageAnswer, Error> {
+        // It may get the change that retires it, but no later one.
+        if let Some(own) = state.federation().filter(|_| state.is_retired(&self.from))
+            && own
+                .version(&Name::Datacenter(self.from.clone()))
+                .is_none_or(|it| it.number < own.position().cursor)
+        {
+            return Err(Error::Retired(self.from.clone()));
+        }
         let other = state.federation().filter(|it| Some(it.epoch()) != self.epoch.as_ref());
         let mut page = self.after.and_then(|it| state.page_after(it));
         let mut credentials = Vec::new();

@@ -40,6 +40,7 @@ pub(crate) mod recovery_check;
 mod replica;
 mod split;
 mod token_watches;
+mod unapplied;
 mod write;
 
 use std::sync::Arc;

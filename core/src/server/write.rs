@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::{mem, slice};
 
 use bytes::Bytes;
-use tribune_api::config::intentions::needs_expansion;
+use tribune_api::config::intentions::{expand, needs_expansion};
 use tribune_api::delivery;
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
@@ -28,6 +28,7 @@ use super::copies::ReplicatedKeys;
 use super::intentions;
 use super::recent_writes::RecentWrites;
 use super::replica::Replica;
+use super::unapplied::Unapplied;
 use crate::common::local::LocalSync;
 use crate::contract::event::Event;
 use crate::contract::output::Output;
@@ -61,7 +62,7 @@ pub(crate) struct Writes {
     /// The results of [`commit_lock`](Self::commit_lock).
     lock_results: VecDeque<(RequestId, CommandResult)>,
     quota: Quota,
-    mesh: intentions::Unapplied,
+    ahead: Unapplied,
     recent: RecentWrites,
     pub(super) copies: ReplicatedKeys,
 }
@@ -165,9 +166,9 @@ impl Writes {
         (mut permit, mark): (Permit<'_>, Option<Mark>),
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
-        let changes_mesh = intentions::is_of_mesh(permit.entry_mut())
+        let is_needed = Unapplied::keeps(permit.entry_mut())
             && !mark.is_some_and(|it| self.is_late(replica, it));
-        let of_mesh = changes_mesh.then(|| permit.entry_mut().clone());
+        let needed = is_needed.then(|| permit.entry_mut().clone());
         let mut format = replica.view().format();
         // Each write gains from receipts. A later format waits for an entry that needs it.
         if format < Format::SECOND {
@@ -183,8 +184,8 @@ impl Writes {
         let envelope = Envelope { format, mark: mark.map(|it| Mark { arrival: None, ..it }) };
         let (at, len) = consensus.propose(cx, &mut permit, envelope)?;
         self.recent.on_proposed(at.index, permit.entry_mut(), mark);
-        if let Some(entry) = of_mesh {
-            self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
+        if let Some(entry) = needed {
+            self.ahead.push(replica.view(), at.index, Entry { stamp: cx.wall(), ..entry });
         }
         let entry = permit.into_entry();
         let envelope = Envelope { format: envelope.format_of(entry), ..envelope };
@@ -204,8 +205,11 @@ impl Writes {
     }
 
     /// The entry that this leader proposes instead of `entry`, if there is one.
-    pub(crate) fn expand(&mut self, replica: &Replica, entry: &Entry) -> Option<Entry> {
-        self.mesh.expand(replica.view(), entry)
+    pub(crate) fn expand(&self, replica: &Replica, entry: &Entry) -> Option<Entry> {
+        if !intentions::is_of_mesh(entry) {
+            return None;
+        }
+        expand(self.ahead.applied_to(replica.view()).view(), entry)
     }
 
     /// Like [`admit`](Self::admit), for the entry of a client with this token. It must not change copied keys, or restore
@@ -228,7 +232,7 @@ impl Writes {
                 now: cx.wall(),
                 is_report: delivery::is_reserved,
             };
-            entry.guard_restore(state, request)?;
+            entry.guard_restore(self.ahead.applied_to(state).view(), request)?;
         }
         self.admit(cx, consensus, replica, entry)
     }
@@ -435,7 +439,7 @@ impl Writes {
         consensus: &mut Consensus,
         local: &mut LocalSync,
     ) {
-        self.mesh = intentions::Unapplied::default();
+        self.ahead = Unapplied::default();
         self.recent = RecentWrites::default();
         self.copies = ReplicatedKeys::default();
         for Proposed { proposer, .. } in mem::take(&mut self.proposed) {

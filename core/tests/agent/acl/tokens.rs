@@ -260,3 +260,21 @@ fn the_permissive_mode_reports_a_hidden_row_at_the_end_of_a_long_list() {
         assert_eq!(is_reported, want, "{list}");
     }
 }
+
+#[test]
+fn a_restore_keeps_a_token_deleted_whose_deletion_is_not_applied_yet() {
+    let mut world = cluster();
+    let (leader, revoked, kept) = (world.leader_of(1).unwrap(), world.token(APP), world.token(APP));
+    let upload = "snapshot?upload=00000000-0000-0000-0000-000000000001";
+    let chunks = world.agent(&leader).view().snapshot.to_backup().to_chunks();
+    for (number, chunk) in chunks.iter().enumerate() {
+        let sent = world.begin(&leader, ROOT, Put, &format!("{upload}&step={number}"), chunk);
+        assert_eq!(world.end(sent).status, 200);
+    }
+    let deletion =
+        world.begin(&leader, ROOT, Delete, &format!("acl/token/{}", revoked.accessor), "");
+    let restore = world.begin(&leader, ROOT, Put, &format!("{upload}&step=commit&force"), "");
+    assert_eq!([world.end(deletion).status, world.end(restore).status], [200, 200]);
+    let statuses = [revoked, kept].map(|it| world.get(&leader, &it.secret, "agent/self").status);
+    assert_eq!(statuses, [403, 200]);
+}

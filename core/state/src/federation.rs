@@ -163,6 +163,22 @@ pub(crate) struct PossibleLoss {
     is_certain: bool,
 }
 
+/// A row that the primary has not sent yet.
+#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub(crate) struct Unconfirmed {
+    #[n(0)]
+    loss: Option<PossibleLoss>,
+    /// Its version before the comparison. A further promotion may have an earlier fork.
+    #[n(1)]
+    version: Option<Version>,
+}
+
+impl From<PossibleLoss> for Unconfirmed {
+    fn from(loss: PossibleLoss) -> Self {
+        Self { loss: Some(loss), version: None }
+    }
+}
+
 /// A change beyond a fork that is not lost so far, because the primary of this epoch has the same content, or lacks the row too.
 /// Another datacenter may have copied the content before that change, and may win a later epoch.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
@@ -219,7 +235,7 @@ pub(crate) enum Record {
     #[n(4)]
     Version(#[n(0)] Name, #[n(1)] Version),
     #[n(5)]
-    Unconfirmed(#[n(0)] Name, #[n(1)] Option<PossibleLoss>),
+    Unconfirmed(#[n(0)] Name, #[n(1)] Unconfirmed),
     #[n(6)]
     Lost(#[n(0)] Box<LostId>, #[n(1)] Box<Lost>),
     #[n(7)]
@@ -245,7 +261,7 @@ pub struct Federation {
     versions: Versions,
     /// The rows that the primary has not sent yet since a comparison began. Those that remain at its end are deleted.
     /// Invariant: none has a version.
-    unconfirmed: Tree<Name, Option<PossibleLoss>>,
+    unconfirmed: Tree<Name, Unconfirmed>,
     lost: size::Rows<LostId, Lost>,
     /// Each stays until its row changes, or this datacenter follows a lineage without its epoch.
     matched: Tree<Name, MatchedChange>,
@@ -432,8 +448,8 @@ impl table::Table for Table {
         for (name, version) in federation.versions.after(0) {
             out(Record::Version(name.clone(), version));
         }
-        for (name, loss) in federation.unconfirmed.iter() {
-            out(Record::Unconfirmed(name.clone(), *loss));
+        for (name, row) in federation.unconfirmed.iter() {
+            out(Record::Unconfirmed(name.clone(), *row));
         }
         for (id, lost) in federation.lost() {
             out(Record::Lost(id.clone().into(), lost.clone().into()));

@@ -11,7 +11,7 @@ use tribune_base::{bug, cbor};
 
 use super::{
     Checkpoint, Content, Epoch, Federation, Lost, LostId, MatchedChange, Name, Position,
-    PossibleLoss, Standing, Version, touch,
+    PossibleLoss, Standing, Unconfirmed, Version, touch,
 };
 use crate::acl::{self, Body, RowKey};
 use crate::kv;
@@ -173,7 +173,7 @@ impl Writer {
         // A primary that has lost committed entries gives their numbers to other changes.
         if let Some((other, own)) = versions.remove_number(version.number) {
             let loss = PossibleLoss { fork: version.number, at: Some(own.at), is_certain: true };
-            unconfirmed.insert(other, Some(loss));
+            unconfirmed.insert(other, loss.into());
             unconfirmed.remove(name);
         }
         versions.insert(name.clone(), *version);
@@ -266,8 +266,8 @@ impl Writer {
 /// Confirms a row, and returns why it was possibly lost. `missing` is the primary's change, if there is no such row here.
 fn confirm_row(tx: &mut Tx<'_>, name: &Name, missing: Option<&Update>) -> Option<PossibleLoss> {
     let federation = tx.state.federation.get_mut();
-    if let Some(loss) = federation.unconfirmed.remove(name) {
-        return loss;
+    if let Some(row) = federation.unconfirmed.remove(name) {
+        return row.loss;
     }
     // The deletion has no version: it was made before the record, or many others have followed.
     let known = federation.position.known;
@@ -285,12 +285,12 @@ fn share(tx: &mut Tx<'_>, folder: &str) {
     let federation = tx.state.federation.get_mut();
     federation.add_folder(folder);
     for name in names {
-        if federation.versions.remove(&name).is_some() {
-            federation.unconfirmed.insert(name, None);
+        if let version @ Some(_) = federation.versions.remove(&name) {
+            federation.unconfirmed.insert(name, Unconfirmed { loss: None, version });
         } else if !federation.unconfirmed.contains_key(&name) {
             federation
                 .unconfirmed
-                .insert(name, Some(PossibleLoss { fork: 0, at: None, is_certain: true }));
+                .insert(name, PossibleLoss { fork: 0, at: None, is_certain: true }.into());
         }
     }
 }

@@ -17,7 +17,8 @@ use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
 use super::{
-    Checkpoint, Cluster, Configured, Federation, Lineage, Name, Position, PossibleLoss, touch,
+    Checkpoint, Cluster, Configured, Federation, Lineage, Name, Position, PossibleLoss,
+    Unconfirmed, touch,
 };
 use crate::acl::Row;
 use crate::outcome::Reply;
@@ -44,6 +45,7 @@ pub(super) fn follow(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage
 
 impl Federation {
     fn go_back_to(&mut self, fork: u64) {
+        self.mark_unconfirmed(|number| (fork < number).then_some(fork));
         let position = &mut self.position;
         if self.versions.newest().max(position.complete) <= fork {
             // A page leaves out the rows that its source has changed again, perhaps beyond the fork.
@@ -73,20 +75,32 @@ impl Federation {
         self.position.known = known;
         for (name, loss) in due {
             self.matched.remove(&name);
-            self.unconfirmed.insert(name, Some(loss));
+            self.unconfirmed.insert(name, loss.into());
         }
     }
 
     /// Begins to copy all rows again. `fork_of` says for the number of a row whether it is possibly lost, and with which fork.
     pub(super) fn compare_all(&mut self, fork_of: impl Fn(u64) -> Option<u64>) {
         for (name, version) in mem::take(&mut self.versions).after(0) {
-            let at = Some(version.at);
-            let loss =
-                fork_of(version.number).map(|fork| PossibleLoss { fork, at, is_certain: true });
-            self.unconfirmed.insert(name.clone(), loss);
+            self.unconfirmed
+                .insert(name.clone(), Unconfirmed { loss: None, version: Some(version) });
         }
+        self.mark_unconfirmed(fork_of);
         let position = &mut self.position;
         (position.cursor, position.complete, position.known, position.pruned) = (0, 0, 0, 0);
+    }
+
+    /// Marks the unconfirmed rows that are possibly lost by their former numbers.
+    fn mark_unconfirmed(&mut self, fork_of: impl Fn(u64) -> Option<u64>) {
+        for (name, row) in self.unconfirmed.clone().iter() {
+            if let Some(version) = row.version
+                && let Some(fork) = fork_of(version.number)
+                && row.loss.is_none_or(|it| fork < it.fork)
+            {
+                let loss = Some(PossibleLoss { fork, at: Some(version.at), is_certain: true });
+                self.unconfirmed.insert(name.clone(), Unconfirmed { loss, ..*row });
+            }
+        }
     }
 }
 
@@ -112,9 +126,13 @@ fn join(tx: &mut Tx<'_>, configured: &Configured, lineage: &Lineage) {
     let new = || Shared::new(Federation::new(Position::new(own, lineage.clone(), tx.stamp)));
     let federation = tx.state.federation.0.get_or_insert_with(new);
     federation.compare_all(|number| (inherited < number).then_some(fork));
+    // The numbers of the former lineage mean nothing in this one.
+    for (name, row) in federation.unconfirmed.clone().iter() {
+        federation.unconfirmed.insert(name.clone(), Unconfirmed { version: None, ..*row });
+    }
     for (name, loss) in unconfirmed.iter() {
-        if federation.unconfirmed.get(name).is_none_or(Option::is_none) {
-            federation.unconfirmed.insert(name.clone(), *loss);
+        if federation.unconfirmed.get(name).is_none_or(|it| it.loss.is_none()) {
+            federation.unconfirmed.insert(name.clone(), Unconfirmed { loss: *loss, version: None });
         }
     }
     if let Origin::Primary { fork, .. } | Origin::Ahead { fork } = origin {

@@ -149,6 +149,13 @@ pub(super) fn take_over(tx: &mut Tx<'_>, configured: &Configured, epoch: u64) ->
         None => {
             let checkpoint = unnumbered_checkpoint(tx.state, configured);
             check_has_copied(tx.state, configured, checkpoint.index != Index(0))?;
+            // All its rows are from before the record. The others know their deletions of those only by the checkpoint.
+            let has_page = federation.versions.newest() != 0
+                || federation.unconfirmed.values().any(|it| it.version.is_some());
+            if !has_page && federation.lost.is_empty() {
+                create(tx, configured, epoch, Some(checkpoint));
+                return Ok(Reply::Done);
+            }
             checkpoint
         }
     };

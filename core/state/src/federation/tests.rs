@@ -447,3 +447,32 @@ fn a_matched_write_is_forgotten_with_its_folder() {
     one.copy(&two);
     assert!(one.record().matched.is_empty());
 }
+
+#[test]
+fn a_promotion_during_a_comparison_lists_the_changes_after_its_earlier_fork() {
+    let [mut one, mut two, mut three] = federation();
+    one.revoke(10).unwrap();
+    two.copy(&one);
+    one.set("g/b", "alone").unwrap();
+    two.take_over(2).unwrap();
+    one.copy_some(&two, 0);
+    three.copy_some(&two, 0);
+    three.take_over(3).unwrap();
+    one.copy(&three);
+    assert_eq!(one.lost(), ["-10", "+g/b=alone"]);
+}
+
+#[test]
+fn a_promotion_before_the_first_page_lists_the_revocations_from_before_the_record() {
+    let [mut one, mut two, mut three] = [1, 2, 3].map(Datacenter::new);
+    one.create_token(10).unwrap();
+    one.create_token(11).unwrap();
+    three.copy_tokens(&one);
+    one.revoke(10).unwrap();
+    two.copy_tokens(&one);
+    two.take_over(2).unwrap();
+    three.copy_some(&two, 0);
+    three.take_over(3).unwrap();
+    two.copy(&three);
+    assert_eq!(two.lost(), ["-10"]);
+}

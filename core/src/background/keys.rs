@@ -383,13 +383,13 @@ impl Keeper {
         true
     }
 
-    /// Plans the replacement of the derived gossip keys. That of the WAN pool belongs to the first datacenter.
+    /// Plans the replacement of the derived gossip keys. That of the WAN pool follows from one datacenter's key.
     fn plan_gossip(&mut self, rotation: Rotation<'_>, keyrings: &[Vec<Secret>; 2], view: &View) {
         let (mut calls, mut old) = (rotation.gossip_calls(keyrings), rotation.old.gossip.to_vec());
         if federated::has_other_members(view) {
             let wan = calls.extract_if(.., |it| it.pools == Pools::Wan).collect();
             old.truncate(1);
-            if view.context.acl.primary.is_none() && keyrings[1].contains(&rotation.old.gossip[1]) {
+            if keyrings[1].contains(&rotation.old.gossip[1]) {
                 self.work.push_back(Work::WanKey { calls: wan, tries: 0 });
             }
         }

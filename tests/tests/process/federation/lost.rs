@@ -81,3 +81,36 @@ fn more_changes_than_one_page_are_applied_but_not_one_of_two_versions() {
     assert_eq!(value(&one, "config/0"), "3");
     assert!(refusal(&one, "datacenter lost -apply").contains("dc1 has changed it too"));
 }
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_deletion_of_a_global_auth_method_is_applied_although_two_datacenters_list_it() {
+    let [mut one, mut two, mut three] = federation();
+    run(&one, "datacenter share config/");
+    let method = r#"{"Name":"ci","Type":"jwt","Global":true,"Config":{"JWKSURL":"https://localhost:1/keys"}}"#;
+    assert_eq!(one.put("/v1/acl/auth-method", method).status, 200);
+    let has_method = |server: &Agent| server.get("/v1/acl/auth-method/ci").status == 200;
+    eventually("all have the method", || has_method(&two) && has_method(&three));
+    two.kill();
+    run(&one, "acl auth-method delete -name=ci");
+    eventually("dc3 has the deletion", || !has_method(&three));
+    one.kill();
+    three.kill();
+    two.spawn();
+    wait_for_tokens(&two);
+    run(&two, "datacenter promote -force dc2");
+    one.spawn();
+    three.spawn();
+    eventually("both list the deletion", || lost(&two).len() == 2);
+    assert_eq!(run(&two, "datacenter lost -apply -revocations"), "Applied 1 change\n");
+    assert!(!has_method(&two));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn a_lone_datacenter_without_a_record_is_not_forced() {
+    let server = Agent::dev();
+    assert!(refusal(&server, "datacenter promote -force dc1").contains("nothing to force"));
+    assert_eq!(status(&server)["Epoch"], 0);
+    assert!(run(&server, "datacenter promote dc1").contains("in epoch 1"));
+}

@@ -64,7 +64,7 @@ impl Recovery<'_> {
             folder.bring_keys(datacenter, self.reports, self.force).map_err(Obstacle::Refused)?;
         }
         let request = &change.repetition;
-        let method = if change.is_deletion { Method::DELETE } else { Method::PUT };
+        let method = if request.method == "DELETE" { Method::DELETE } else { Method::PUT };
         let no_text = "its name is not UTF-8, so only the API can repeat it";
         let path = request.decoded_path().ok_or_else(|| Obstacle::Refused(no_text.to_owned()))?;
         let body = base64_decode(&request.body).map_err(|it| Obstacle::Refused(it.to_string()))?;
@@ -101,10 +101,11 @@ fn last<'a>(row: &Row<'a>) -> Result<&'a Listed, String> {
     let age = |it: &Listed| (it.change.is_deletion && it.change.at.is_none(), it.change.at);
     let last = *row.iter().max_by_key(|it| age(it)).expect("a row has a change");
     let is_rival = |it: &&&Listed| {
-        let is_ordered = age(last).0 || it.change.at.is_some() && it.change.at < last.change.at;
-        it.datacenter != last.datacenter
-            && it.change.repetition != last.change.repetition
-            && !is_ordered
+        let (a, b) = (&it.change, &last.change);
+        // Equal times are those of one change, which two datacenters have copied.
+        let is_ordered = age(last).0 || a.at.is_some();
+        let is_same = a.repetition == b.repetition || a.is_deletion && b.is_deletion;
+        it.datacenter != last.datacenter && !is_same && !is_ordered
     };
     let Some(rival) = row.iter().find(is_rival) else { return Ok(last) };
     let mut names = [&rival.datacenter, &last.datacenter];

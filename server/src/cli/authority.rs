@@ -204,7 +204,8 @@ fn require_members(keys: &Keys, datacenters: &[String]) -> Result<(), Failure> {
     if keys.datacenters.is_empty() {
         return Err(Failure::new(
             "The key cannot be rotated: other datacenters would not trust the new CA. They learn it from the record of the \
-             federation. To create that, run `tribune datacenter promote` with the name of the present primary.",
+             federation. To create that, run `tribune datacenter promote` with the name of the present primary, and wait \
+             until `tribune datacenter list` shows its epoch everywhere.",
         ));
     }
     for name in datacenters {

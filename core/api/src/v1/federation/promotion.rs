@@ -13,6 +13,10 @@ pub const REBUILT_REMEDY: &str = "Restore its backup, and then run `tribune data
                                   backup, promote another datacenter with -force, and then name that one as \
                                   primary_datacenter on the rebuilt servers";
 
+/// Such a primary also lacks the authorities of the others.
+const OWN_KEYS_REMEDY: &str = "If the datacenters have their own cluster keys, promote another one with -force, and add this \
+                               one with a token from `tribune join-token create -new-datacenter`";
+
 /// A promotion in progress.
 #[derive(Clone, Debug)]
 pub struct Promotion {
@@ -153,6 +157,11 @@ impl Promotion {
             it.datacenter == designated.primary && (epoch == 0 || it.founded == it.primary_founded)
         });
         match primary {
+            // It would begin a second federation.
+            Some(_) if self.may_force && epoch == 0 && reports.len() == 1 => Step::Refuse(format!(
+                "{name} has no record of a federation and reaches no other datacenter, so there is nothing to force. If it \
+                 was rebuilt, let it join the WAN pool first. {OWN_KEYS_REMEDY}"
+            )),
             Some(primary) if primary.is_primary => plan(primary, target),
             _ if let Some(reason) = handover_in_progress(&side, reports) => Step::Wait(reason),
             _ => self.force(&side, why_no_primary(designated, reports)),

@@ -22,8 +22,8 @@ impl Sample {
         let mut document = json!({ "path": path, "query": pairs(query) });
         if path.starts_with("/ui/") {
             document["form"] = pairs(body);
-        } else if !body.is_empty() && body != "ROLE" {
-            // In the matrix of permissions, that word stands for a binary body, which has no parts that can grow here.
+        } else if !body.is_empty() && !["ROLE", "MEMBER"].contains(&body) {
+            // In the matrix of permissions, those words stand for binary bodies, which have no parts that can grow here.
             document["json"] = body.parse().unwrap_or_else(|it| panic!("{request}: {it}"));
         }
         Self {

@@ -319,7 +319,9 @@ fn datacenters_that_share_a_key_rotate_apart() {
     eventually("all have registered", || all[1].cli(&["cluster-key", "rotate"]).status.success());
     await_rotation(&all[1]);
     assert_ne!(secret(&all[1], "cluster.key"), secret(&all[0], "cluster.key"));
-    assert_eq!(wan_keys(&all[1]), wan);
+    // The old cluster key has given that key too.
+    assert_ne!(wan_keys(&all[1]), wan);
+    assert!(all.iter().all(|it| wan_keys(it) == wan_keys(&all[1])));
     for name in ["dc1", "dc3"] {
         reaches(&all[1], name);
     }

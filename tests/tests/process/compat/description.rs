@@ -147,7 +147,7 @@ fn entries(it: &Value) -> impl Iterator<Item = (&String, &Value)> {
     it.as_object().into_iter().flatten()
 }
 
-/// Endless responses, and operations that need more agents or an issuer of credentials.
+/// Endless responses, and operations that need more agents, an issuer of credentials or a binary body.
 const UNTRIED: &[&str] = &[
     "abandonCluster",
     "beginOidcLogin",
@@ -159,6 +159,7 @@ const UNTRIED: &[&str] = &[
     "login",
     "logout",
     "repeatLostAclRow",
+    "repeatLostMember",
     "removePeer",
     "transferLeader",
     "transferLeaderWithPut",

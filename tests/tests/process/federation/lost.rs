@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 
 use super::{federation, refusal, run, status, value, wait_for_tokens};
+use crate::compat::assert_described;
 
 fn lost(server: &Agent) -> Vec<Value> {
     let output = server.cli(&["datacenter", "lost", "-format=json"]);
@@ -113,4 +114,15 @@ fn a_lone_datacenter_without_a_record_is_not_forced() {
     assert!(refusal(&server, "datacenter promote -force dc1").contains("nothing to force"));
     assert_eq!(status(&server)["Epoch"], 0);
     assert!(run(&server, "datacenter promote dc1").contains("in epoch 1"));
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn the_repetition_of_a_lost_member_registers_it() {
+    let server = Agent::dev();
+    run(&server, "datacenter promote dc1");
+    // A member without authorities, as the list of lost changes encodes it.
+    let response = server.call("PUT", "/v1/federation/member/dc2", &[0x81, 0x80]);
+    assert_described(&server, "PUT /v1/federation/member/dc2", response.text());
+    assert_eq!(status(&server)["Members"], json!(["dc1", "dc2"]));
 }

@@ -67,7 +67,7 @@ impl Limits {
 const PASSING: u8 = 0;
 const WARNING: u8 = 1;
 const CRITICAL: u8 = 2;
-const UNKNOWN: u8 = 3;
+pub(super) const UNKNOWN: u8 = 3;
 
 #[test]
 fn a_check_fails_only_above_its_limits() {

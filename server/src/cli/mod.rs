@@ -215,22 +215,31 @@ fn dispatch(args: &[String], terminal: &mut Terminal<'_>) -> ExitCode {
                     "Flags stand after the whole command, as in `tribune kv get -recurse app/`.",
                 );
             }
-            if path.is_empty() { ExitCode::from(127) } else { ExitCode::FAILURE }
+            if path.is_empty() { ExitCode::from(127) } else { code_for_mistake(&path) }
         }
         Line::UnknownCommand { path, name } => {
             terminal.note(mistake::unknown_command(&root, &path, &name));
-            if path.is_empty() { ExitCode::from(127) } else { ExitCode::FAILURE }
+            if path.is_empty() { ExitCode::from(127) } else { code_for_mistake(&path) }
         }
         Line::UnknownFlag { path, name } => {
             terminal.note(mistake::unknown_flag(&root, &path, &name));
-            ExitCode::FAILURE
+            code_for_mistake(&path)
         }
         Line::BadFlag { path, message } => {
             terminal.note(message);
             terminal.hint(mistake::see_flags(&path));
-            ExitCode::FAILURE
+            code_for_mistake(&path)
         }
         Line::Run(words) => run_command(&root, args, &words, terminal),
+    }
+}
+
+/// The exit code for a wrong use of the command at `path`.
+fn code_for_mistake(path: &[String]) -> ExitCode {
+    match path.first().map(String::as_str) {
+        // Monitors and script checks read 1 as a warning.
+        Some("check" | "status") => ExitCode::from(check::UNKNOWN),
+        _ => ExitCode::FAILURE,
     }
 }
 
@@ -247,7 +256,7 @@ fn run_command(
         terminal.hint(
             "Put flags before the arguments. If it is an argument, put -- before the first one.",
         );
-        return ExitCode::FAILURE;
+        return code_for_mistake(&path);
     }
     let parsed = root.clone().try_get_matches_from(words);
     let hints = terminal.hints.clone();
@@ -263,7 +272,7 @@ fn run_command(
             }
             Err(error) => {
                 terminal.note(mistake::explain(&error));
-                (ExitCode::FAILURE, Some(mistake::for_value(&error, &path)))
+                (code_for_mistake(&path), Some(mistake::for_value(&error, &path)))
             }
         };
     if let Some(hint) = hint {

@@ -285,12 +285,14 @@ impl Future for Submitted<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let reply = ready!(Pin::new(&mut self.reply).poll(cx));
-        self.shared = None;
+        let shared = self.shared.take();
+        let is_server = || shared.is_some_and(|it| it.view.load().is_server);
         Poll::Ready(match reply {
             Ok(result) => result,
             Err(_) if !self.changes => Err(Error::ReadInterrupted),
             // A write that is in progress when the agent stops may already be on the disk.
-            Err(_) if self.is_sent => Err(Error::LeadershipLost),
+            Err(_) if self.is_sent && is_server() => Err(Error::LeadershipLost),
+            Err(_) if self.is_sent => Err(Error::WriteInterrupted),
             Err(_) => Err(Error::ShuttingDown),
         })
     }

@@ -62,7 +62,8 @@ fn an_agent_that_stops_answers_the_write_of_a_moved_connection() {
     all.client.signal("TERM");
     let response = writer.receive().unwrap();
     assert_eq!(response.status, 500);
-    assert!(response.text().contains("may still take effect"), "{}", response.text());
+    let want = "the agent has stopped; the write may still take effect";
+    assert!(response.text().starts_with(want), "{}", response.text());
     assert_eq!(all.client.wait(), Some(0));
     assert!(idle.receive().is_err());
 }

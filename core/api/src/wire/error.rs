@@ -322,6 +322,12 @@ pub enum Error {
     #[error("{}", Self::ShuttingDown)]
     ReadInterrupted,
 
+    /// A client agent has stopped before it knew the result of a write.
+    #[error(
+        "the agent has stopped; the write may still take effect, read back before repeating it"
+    )]
+    WriteInterrupted,
+
     /// A quorum did not confirm the leader for a consistent read. Retry.
     #[error("Not ready to serve consistent reads")]
     NotReady,
@@ -436,6 +442,7 @@ impl Error {
             | Self::NotExecuted
             | Self::Superseded
             | Self::ReadInterrupted
+            | Self::WriteInterrupted
             | Self::NotReady => 500,
             Self::Unsupported(_) => 501,
             Self::DiskFull

@@ -619,6 +619,7 @@ const UNKNOWN: &[&str] = &[
     "rpc error: deadline exceeded; a write may still take effect, read back before repeating it",
     "leadership lost while committing log; the write may still take effect, read back before \
      repeating it",
+    "the agent has stopped; the write may still take effect, read back before repeating it",
     "rpc error making call: EOF; a write may still take effect, read back before repeating it",
 ];
 

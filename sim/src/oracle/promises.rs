@@ -32,8 +32,8 @@ pub(crate) struct Promises {
     paused: BTreeMap<usize, SimTime>,
     /// The answers that servers have given although they were too far behind, each with its server's last pause.
     late: Vec<(ReadMeta, SimTime)>,
-    /// The answers that servers have given to reads with `?cached`.
-    forwarded: Vec<ReadMeta>,
+    /// The answers that servers have given to reads with `?cached`, each with its time.
+    forwarded: Vec<(ReadMeta, SimTime)>,
     /// When a server last changed its mode of access control. It then verifies the tokens of waiting queries again.
     switched: SimTime,
 }
@@ -107,7 +107,7 @@ impl Oracle {
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.
         let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache")
-            && !promises.forwarded.contains(&meta);
+            && !promises.forwarded.iter().any(|it| it.0 == meta && request.sent <= it.1);
         let keeps_server = is_calm || promises.has_one_server && meta.known_leader;
         let is_promised = !request.forwarded || keeps_server || is_from_view && meta.known_leader;
         let Shown { written, read } = promises.before[&request.client];
@@ -134,7 +134,7 @@ impl Oracle {
 
     /// Records a server's answer to a read with `?cached`. A client agent adds the same header to it as a view does.
     pub(crate) fn on_cached_read_at_server(&mut self, response: &Response) {
-        self.promises.forwarded.extend(response.meta);
+        self.promises.forwarded.extend(response.meta.map(|it| (it, self.report.now)));
     }
 
     pub(crate) const fn on_mode_switch(&mut self) {

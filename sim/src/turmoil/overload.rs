@@ -79,11 +79,17 @@ async fn play(mut rng: Rng, trace: Trace) -> Result<u64, String> {
         starved = starved.or_else(|| served.err().and(Some(agent)));
     }
     drop(stalled);
-    sleep(Duration::from_secs(5)).await;
+    sleep(MARGIN).await;
+    let idle_since = now();
     for agent in AGENTS {
         let result = check_reservations(agent).await;
         if agent != CLIENT_AGENT && result.as_ref().is_err_and(|it| it.contains("answers")) {
-            sleep(HELD_MAX).await;
+            // Only a held list explains that. It stays for its whole time, unlike memory that is merely released late.
+            sleep((end - FLOOD_TIME + HELD_TIME - MARGIN).saturating_sub(now())).await;
+            if check_reservations(agent).await != result {
+                result?;
+            }
+            sleep((idle_since + HELD_TIME).saturating_sub(now())).await;
             check_reservations(agent).await?;
         } else {
             result?;
@@ -204,7 +210,8 @@ async fn check_reservations(agent: &str) -> Result<(), String> {
 }
 
 /// How long a server keeps a list whose request was cancelled before the client agent has learnt its id.
-const HELD_MAX: Duration = Duration::from_secs(305);
+const HELD_TIME: Duration = Duration::from_secs(300);
+const MARGIN: Duration = Duration::from_secs(5);
 
 const CLIENT_AGENT: &str = "a1";
 const AGENTS: [&str; 4] = ["n1", "n2", "n3", CLIENT_AGENT];

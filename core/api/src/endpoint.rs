@@ -349,13 +349,6 @@ pub fn number(method: Method, path: &str) -> Option<usize> {
     Route::of(method, path).number(method)
 }
 
-/// The method and the path of the endpoint with this number, as metrics name it: `GET` and `v1.kv._`.
-pub(crate) fn name(number: usize) -> (&'static str, String) {
-    let (method, path) = all().nth(number).expect("the number is that of an endpoint");
-    let placeholder = if path.ends_with('/') { "_" } else { "" };
-    (method.name(), path[1..].replace('/', ".") + placeholder)
-}
-
 /// The result of checking a path.
 enum Found<'a> {
     /// An endpoint, and the remainder of the path, decoded. It may be any bytes.

@@ -231,7 +231,7 @@ impl Distribution {
     pub(super) fn deviation_ms(&self) -> f64 {
         let count = self.count().max(1) as f64;
         let mean = self.sum_ms() / count;
-        let squares = self.buckets.iter().enumerate();
+        let squares = self.buckets.iter().enumerate().filter(|it| *it.1 != 0);
         let squares = squares.map(|(n, it)| (middle_ms(n) - mean).powi(2) * *it as f64);
         (squares.sum::<f64>() / count).sqrt()
     }

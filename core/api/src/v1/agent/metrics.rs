@@ -604,17 +604,20 @@ fn collect<'a>(agent: &Stats, process: &'a ProcessStats) -> Vec<Family<'a>> {
         };
         Family { name, help, series }
     };
-    let requests = total.requests.iter().enumerate().filter_map(|(number, total)| {
-        let (method, path) = endpoint::name(number);
-        times(
-            vec![("method", method.to_owned()), ("path", path)],
-            total,
-            interval.request_times(number),
-        )
+    let requests = total.requests.iter().zip(endpoint::all()).enumerate();
+    let used = requests.filter(|(_, (total, _))| !total.buckets.is_empty());
+    let requests = used.filter_map(|(number, (total, (method, path)))| {
+        let labels = vec![("method", method.name().to_owned()), ("path", path_label(path))];
+        times(labels, total, interval.request_times(number))
     });
     let [name, _, help] = REQUESTS;
     let all = METRICS.iter().map(family).chain([Family { name, help, series: requests.collect() }]);
     all.filter(|it| !it.series.is_empty() && process.telemetry.allows(it.name)).collect()
+}
+
+/// The path of an endpoint as metrics name it, such as `v1.kv._`.
+fn path_label(path: &str) -> String {
+    path[1..].replace('/', ".") + if path.ends_with('/') { "_" } else { "" }
 }
 
 /// Returns the name, the type and the explanation of each metric.

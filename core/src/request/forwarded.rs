@@ -20,7 +20,7 @@ pub struct DispatchPolicy {
     pub thread: Executor,
 }
 
-/// The agent's thread executes changes and sends responses, so a request for one key saves two thread switches there.
+/// The agent's thread executes changes and sends responses, so a short request saves two thread switches there.
 /// Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Executor {
@@ -33,8 +33,9 @@ pub enum Executor {
 }
 
 impl DispatchPolicy {
-    /// `has_backlog` says whether responses wait on the connection of the request.
-    pub fn of(request: &Request, has_backlog: impl FnOnce() -> bool) -> Self {
+    /// `has_backlog` says whether responses wait on the connection of the request. `own_tasks` is the number of those in
+    /// progress on the agent's thread.
+    pub fn of(request: &Request, has_backlog: impl FnOnce() -> bool, own_tasks: usize) -> Self {
         let Request::Http(http) = request else {
             return Self {
                 route: Route::NONE,
@@ -47,9 +48,14 @@ impl DispatchPolicy {
         let may_be_costly = route.may_be_costly(&http.as_request());
         // A request that may be repeated although its method changes something waits for a lock.
         let may_wait = http.method.changes() || route.may_block(&http.query);
-        let thread = if route.cost != Cost::Key || SHORT_QUERY_LEN <= http.query.len() {
+        let is_short = match route.cost {
+            Cost::Key => true,
+            Cost::Body => http.body.len() <= SHORT_BODY_LEN && own_tasks < OWN_TASKS_MAX,
+            Cost::Rows | Cost::Transaction => false,
+        };
+        let thread = if !is_short || SHORT_QUERY_LEN <= http.query.len() {
             Executor::Edge
-        } else if changes {
+        } else if changes || route.cost == Cost::Body {
             Executor::Agent
         } else if may_be_costly || may_wait || has_backlog() {
             Executor::Edge
@@ -72,33 +78,44 @@ pub fn pause_after(response: &Response, attempts: u32) -> Option<Duration> {
 }
 
 const SHORT_QUERY_LEN: usize = 1_000;
+const SHORT_BODY_LEN: usize = 2_000;
+
+/// More requests at once share their wake-ups, and gain more if other threads parse them.
+const OWN_TASKS_MAX: usize = 8;
 
 const ATTEMPTS_MAX: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[test]
-fn only_a_request_for_one_key_that_does_not_wait_runs_on_the_thread_of_the_agent() {
+fn only_a_short_request_that_does_not_wait_runs_on_the_thread_of_the_agent() {
     use tribune_api::http::{Method, OwnedRequest};
 
+    // The length of the body, whether the connection has a backlog, and the agent's own tasks.
+    let (idle, backlog, busy) = ((0, false, 0), (0, true, 0), (0, false, 8));
     let cases = [
-        (Method::Get, "/v1/kv/a", "", false, Executor::Inline, true),
-        (Method::Get, "/v1/kv/a", "", true, Executor::Edge, true),
-        (Method::Get, "/v1/kv/a", "index=7", false, Executor::Edge, true),
-        (Method::Get, "/v1/catalog/nodes", "", false, Executor::Edge, true),
-        (Method::Put, "/v1/kv/a", "", true, Executor::Agent, false),
-        (Method::Get, "/v1/operator/raft/configuration", "", false, Executor::Edge, false),
+        (Method::Get, "/v1/kv/a", "", idle, Executor::Inline, true),
+        (Method::Get, "/v1/kv/a", "", backlog, Executor::Edge, true),
+        (Method::Get, "/v1/kv/a", "index=7", idle, Executor::Edge, true),
+        (Method::Get, "/v1/catalog/nodes", "", idle, Executor::Edge, true),
+        (Method::Put, "/v1/kv/a", "", (0, true, 8), Executor::Agent, false),
+        (Method::Put, "/v1/session/renew/a", "", idle, Executor::Agent, true),
+        (Method::Put, "/v1/catalog/register", "", (500, false, 7), Executor::Agent, false),
+        (Method::Put, "/v1/catalog/register", "", busy, Executor::Edge, false),
+        (Method::Put, "/v1/catalog/register", "", (9_000, false, 0), Executor::Edge, false),
+        (Method::Put, "/v1/txn", "", idle, Executor::Edge, false),
+        (Method::Get, "/v1/operator/raft/configuration", "", idle, Executor::Edge, false),
     ];
-    for (method, path, query, has_backlog, thread, may_refuse) in cases {
+    for (method, path, query, (body_len, has_backlog, own_tasks), thread, may_refuse) in cases {
         let request = Request::Http(OwnedRequest {
             method,
             path: path.to_owned(),
             query: query.to_owned(),
             token: None,
-            body: bytes::Bytes::new(),
+            body: vec![0; body_len].into(),
             query_source: tribune_api::query::QuerySource::default(),
             remote: None,
         });
-        let policy = DispatchPolicy::of(&request, || has_backlog);
+        let policy = DispatchPolicy::of(&request, || has_backlog, own_tasks);
         assert_eq!((policy.thread, policy.may_refuse), (thread, may_refuse), "{path}?{query}");
     }
 }

@@ -1,6 +1,6 @@
-//! The requests that a client agent only relays: it passes them to a server, and the response back.
+//! The requests that a client agent only relays: it passes them to a server or to its own thread, and the response back.
 
-use tribune_api::endpoint::{Kind, Route};
+use tribune_api::endpoint::{Cost, Kind, Route};
 use tribune_api::http::Method;
 use tribune_api::memory::CONNECTION_LEN;
 use tribune_api::plan::Context;
@@ -18,24 +18,26 @@ pub fn is_relayed(
     // With this setting, the agent renders plain lookups itself.
     let is_lookup =
         route.cached.is_some() && method == Method::Get && context.discovery_max_stale.is_zero();
-    (route.kind == Kind::Key || is_lookup)
+    (route.cost != Cost::Rows || route.kind == Kind::Registrations || is_lookup)
         && body_len.is_some_and(|it| it <= CONNECTION_LEN as u64)
         && query.len() <= QUERY_LEN_MAX
         && query_pairs(query).all(|(name, _)| PARAMETERS.contains(&name))
 }
 
 /// The parameters that leave all work to the server, unlike `stale`, `cached`, `index` or `filter`.
-const PARAMETERS: [&str; 12] = [
+const PARAMETERS: [&str; 14] = [
     "acquire",
     "cas",
     "consistent",
     "dc",
     "flags",
     "keys",
+    "note",
     "passing",
     "raw",
     "recurse",
     "release",
+    "replace-existing-checks",
     "tag",
     "token",
 ];
@@ -63,8 +65,13 @@ fn a_request_is_relayed_unless_the_agent_may_render_parse_or_wait() {
         (Method::Get, "/v1/health/service/web?filter=a", Some(0), false),
         (Method::Get, "/v1/health/service/web?tag=a;stale", Some(0), false),
         (Method::Get, "/v1/kv/a?raw=1;index=7", Some(0), false),
-        (Method::Put, "/v1/txn", Some(256), false),
-        (Method::Get, "/v1/agent/services", Some(0), false),
+        (Method::Put, "/v1/txn", Some(256), true),
+        (Method::Put, "/v1/txn", Some(20_000), false),
+        (Method::Put, "/v1/agent/check/pass/web?note=ok", Some(0), true),
+        (Method::Get, "/v1/agent/services", Some(0), true),
+        (Method::Get, "/v1/agent/services?filter=a", Some(0), false),
+        (Method::Get, "/v1/agent/service/web?hash=a", Some(0), false),
+        (Method::Get, "/v1/operator/diagnose", Some(0), false),
         (Method::Get, "/ui/services", Some(0), false),
     ];
     for (method, target, body_len, want) in cases {

@@ -47,7 +47,9 @@ pub(crate) struct ForwardedRequests {
     /// The runtime that renders answers.
     edge: Handle,
     tasks: JoinSet<IncomingId>,
-    running: BTreeMap<IncomingId, (ServerId, AbortHandle)>,
+    running: BTreeMap<IncomingId, (ServerId, Executor, AbortHandle)>,
+    /// The number of requests in `running` that are on the agent's thread.
+    own_tasks: usize,
     /// The number of requests in `running` for each agent. Invariant: none is zero.
     counts: BTreeMap<ServerId, usize>,
 }
@@ -67,7 +69,7 @@ impl ForwardedRequests {
         agent.shared().edge.http_reads.follow(&edge);
         agent.shared().edge.dns_reads.follow(&edge);
         _ = agent.shared().edge.dns.set(dns.clone());
-        Self { agent, dns, edge, tasks, running, counts }
+        Self { agent, dns, edge, tasks, running, own_tasks: 0, counts }
     }
 
     /// Answers a request of the agent `from`, which waits for `wait`. Call inside a runtime.
@@ -91,7 +93,7 @@ impl ForwardedRequests {
         }
         let (request, tracking) = forward.request.detach();
         let DispatchPolicy { route, may_refuse, may_be_costly, thread } =
-            DispatchPolicy::of(&request, || responses.has_backlog());
+            DispatchPolicy::of(&request, || responses.has_backlog(), self.own_tasks);
         let forward = Forward { request, ..forward };
         let sender = Sender { id: from, peer, wait, tracking };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
@@ -120,7 +122,8 @@ impl ForwardedRequests {
         let runtime = if thread == Executor::Edge { &self.edge } else { &Handle::current() };
         let task = self.tasks.spawn_on(answer, runtime);
         *self.counts.entry(from).or_default() += 1;
-        self.running.insert(id, (from, task));
+        self.own_tasks += usize::from(thread != Executor::Edge);
+        self.running.insert(id, (from, thread, task));
     }
 
     /// Cancels a request whose response is no longer needed. Returns false if there is no such request.
@@ -140,7 +143,8 @@ impl ForwardedRequests {
     }
 
     fn remove(&mut self, id: IncomingId) -> Option<AbortHandle> {
-        let (from, task) = self.running.remove(&id)?;
+        let (from, thread, task) = self.running.remove(&id)?;
+        self.own_tasks -= usize::from(thread != Executor::Edge);
         let count = self.counts.get_mut(&from).expect("each request is counted");
         *count -= 1;
         if *count == 0 {

@@ -35,6 +35,8 @@ pub enum Kind {
     General,
     /// A key, which may also be a lock.
     Key,
+    /// Services or checks of this agent, which its own thread renders.
+    Registrations,
     /// A backup, or a piece of a list that a server [holds](crate::held).
     Backup,
     /// The evaluation of feature flags. It is a read, although its method is `POST`.
@@ -68,6 +70,8 @@ pub enum Kind {
 pub enum Cost {
     /// A request is about one key, unless it asks for a list. It is short enough to run on Raft's thread.
     Key,
+    /// The work grows only with the body.
+    Body,
     /// A read can grow with the state.
     Rows,
     /// Even a write can have a long answer.

@@ -18,7 +18,7 @@ use tribune_state::Status;
 
 pub(crate) use self::render::AgentService;
 use crate::ask::{Ask, parse_bool};
-use crate::endpoint::{BodyFormat, Endpoint, Kind, Priority, Properties};
+use crate::endpoint::{BodyFormat, Cost, Endpoint, Kind, Priority, Properties};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Plan, PoolCall};
 use crate::traffic::{self, TrafficCall};
@@ -52,17 +52,20 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     .with(ESSENTIAL),
     Get.at("/v1/agent/services", |ask| {
         plan(AgentCall::Services { filter: ask.filter(Rows::AgentServices)?, pretty: ask.pretty() })
-    }),
+    })
+    .with(REGISTRATIONS),
     Get.at("/v1/agent/service/", |ask| {
         let (id, pretty, (_, wait)) = (ask.rest_text(), ask.pretty(), ask.waiting()?);
         let seen = ask.filled("hash").map(ToOwned::to_owned);
         plan(AgentCall::Service(ServiceRead { id, pretty, seen, wait }))
-    }),
-    Put.at("/v1/agent/service/register", register_service),
+    })
+    .with(REGISTRATIONS),
+    Put.at("/v1/agent/service/register", register_service).with(CHANGE),
     Put.at("/v1/agent/service/deregister/", |ask| {
         let id = ask.name("ServiceID missing")?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::DeregisterService { id })))
-    }),
+    })
+    .with(CHANGE),
     Put.at("/v1/agent/service/maintenance/", |ask| {
         let id = ask.name("Missing service ID")?;
         let (enable, reason) = maintenance(ask)?;
@@ -71,19 +74,21 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/health/service/id/", |ask| {
         let id = ask.name("Bad request: Missing serviceID")?;
         plan(AgentCall::HealthById { id, text: wants_text(ask), pretty: ask.pretty() })
-    }),
+    })
+    .with(REGISTRATIONS),
     Get.at("/v1/agent/health/service/name/", |ask| {
         let name = ask.name("Bad request: Missing service Name")?;
         plan(AgentCall::HealthByName { name, text: wants_text(ask), pretty: ask.pretty() })
     })
-    .with(DEFAULT.counted_for(traffic::of_service)),
+    .with(REGISTRATIONS.counted_for(traffic::of_service)),
     Put.at("/v1/agent/maintenance", |ask| {
         let (enable, reason) = maintenance(ask)?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::Maintenance { enable, reason })))
     }),
     Get.at("/v1/agent/checks", |ask| {
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
-    }),
+    })
+    .with(REGISTRATIONS),
     Get.at("/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
     Get.at("/v1/agent/xds/listeners", |ask| {
         plan(AgentCall::Xds { list: XdsList::Listeners, pretty: ask.pretty() })
@@ -95,15 +100,17 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let mut definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
         keep_token(ask, &mut definition.token);
         plan(AgentCall::RegisterCheck { definition })
-    }),
+    })
+    .with(CHANGE),
     Put.at("/v1/agent/check/deregister/", |ask| {
         plan(AgentCall::DeregisterCheck { id: ask.name("CheckID missing")? })
-    }),
-    Put.at("/v1/agent/check/pass/", |ask| report(ask, Status::Passing)),
-    Put.at("/v1/agent/check/warn/", |ask| report(ask, Status::Warning)),
-    Put.at("/v1/agent/check/fail/", |ask| report(ask, Status::Critical)),
+    })
+    .with(CHANGE),
+    Put.at("/v1/agent/check/pass/", |ask| report(ask, Status::Passing)).with(CHANGE),
+    Put.at("/v1/agent/check/warn/", |ask| report(ask, Status::Warning)).with(CHANGE),
+    Put.at("/v1/agent/check/fail/", |ask| report(ask, Status::Critical)).with(CHANGE),
     Put.at("/v1/agent/check/update/", update_check)
-        .with(Properties { body: BodyFormat::CheckOutput, ..DEFAULT }),
+        .with(Properties { body: BodyFormat::CheckOutput, ..CHANGE }),
     Get.at("/v1/agent/metrics", metrics::metrics).with(ESSENTIAL),
     Get.at("/v1/agent/metrics/stream", metrics::stream)
         .with(Properties { always_blocks: true, ..ESSENTIAL }),
@@ -128,6 +135,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 /// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties =
     Properties { priority: Priority::ExemptFromServerRate, ..Properties::DEFAULT };
+const CHANGE: Properties = Properties { cost: Cost::Body, ..DEFAULT };
+const REGISTRATIONS: Properties = Properties { kind: Kind::Registrations, ..DEFAULT };
 const ESSENTIAL: Properties = Properties { priority: Priority::Essential, ..DEFAULT };
 
 /// A request about the agent itself, which [`perform`] executes. `pretty`: the client wants

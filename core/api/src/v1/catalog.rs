@@ -18,7 +18,7 @@ use tribune_state::{
 
 use self::place::{locality, ports, socket_path};
 use crate::ask::Ask;
-use crate::endpoint::{Endpoint, Listing, Properties};
+use crate::endpoint::{Cost, Endpoint, Listing, Properties};
 use crate::evaluate::{
     Answer, Evaluate, QueryContext, Selection, catalog_index, visibility_of_services,
 };
@@ -56,14 +56,15 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     }),
     Get.at("/v1/catalog/refused", |ask| traffic::plan_survey(ask, Question::Refusals))
         .with(Properties::DEFAULT),
-    Put.at("/v1/catalog/register", register),
-    Put.at("/v1/catalog/deregister", deregister),
+    Put.at("/v1/catalog/register", register).with(CHANGE),
+    Put.at("/v1/catalog/deregister", deregister).with(CHANGE),
 ];
 
 /// The properties of the endpoints above that name none.
 pub(crate) const DEFAULT: Properties = Properties::cached(Listing::Other);
 const INSTANCES: Properties =
     Properties::cached(Listing::Instances).counted_for(traffic::of_service);
+const CHANGE: Properties = Properties { cost: Cost::Body, ..DEFAULT };
 const NODE: Properties = Properties::cached(Listing::NodeServices);
 
 /// A query to the catalog.

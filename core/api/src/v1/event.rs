@@ -13,7 +13,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 
 use crate::ask::Ask;
-use crate::endpoint::{BodyFormat, Endpoint, Properties};
+use crate::endpoint::{BodyFormat, Cost, Endpoint, Properties};
 use crate::plan::{Plan, PoolCall};
 use crate::regexp::compile;
 use crate::wire::error::Error;
@@ -22,8 +22,11 @@ use crate::wire::http::Response;
 use crate::wire::json::{Base64, Json, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    Put.at("/v1/event/fire/", fire)
-        .with(Properties { body: BodyFormat::Other, ..Properties::DEFAULT }),
+    Put.at("/v1/event/fire/", fire).with(Properties {
+        cost: Cost::Body,
+        body: BodyFormat::Other,
+        ..Properties::DEFAULT
+    }),
     Get.at("/v1/event/list", list),
 ];
 

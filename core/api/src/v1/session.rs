@@ -14,7 +14,7 @@ use tribune_state::session::{self, Command};
 use tribune_state::{Reader, Session, Topic, catalog, kv};
 
 use crate::ask::Ask;
-use crate::endpoint::{Endpoint, Kind, Properties};
+use crate::endpoint::{Cost, Endpoint, Kind, Properties};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Consistency, Context, Plan, WriteAnswer};
 use crate::sort;
@@ -27,15 +27,17 @@ use crate::wire::http::{ReadMeta, Response};
 use crate::wire::json::{Json, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    Put.at("/v1/session/create", create),
-    Put.at("/v1/session/destroy/", |ask| ask.commit(Command::Destroy(id(ask)?))),
+    Put.at("/v1/session/create", create).with(CHANGE),
+    Put.at("/v1/session/destroy/", |ask| ask.commit(Command::Destroy(id(ask)?))).with(CHANGE),
     Put.at("/v1/session/renew/", |ask| operator::call(ask, OperatorCall::RenewSession(id(ask)?)))
-        .with(Properties { kind: Kind::SessionRenewal, ..Properties::DEFAULT }),
+        .with(Properties { kind: Kind::SessionRenewal, ..CHANGE }),
     Get.at("/v1/session/info/", info),
     Get.at("/v1/session/node/", |ask| ask.read(Query::Node(ask.name("Missing node name")?))),
     Get.at("/v1/session/list", |ask| ask.read(Query::All)),
     Get.at("/v1/session/locks", |ask| ask.read(Query::Locks(ask.bytes("prefix")))),
 ];
+
+const CHANGE: Properties = Properties { cost: Cost::Body, ..Properties::DEFAULT };
 
 /// A query to the sessions.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

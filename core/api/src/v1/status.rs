@@ -1,7 +1,7 @@
 //! `/v1/status/*`: the servers that this agent knows.
 
 use crate::ask::Ask;
-use crate::endpoint::{Endpoint, Priority, Properties};
+use crate::endpoint::{Cost, Endpoint, Priority, Properties};
 use crate::plan::Plan;
 use crate::wire::error::Error;
 use crate::wire::http::Method::Get;
@@ -15,7 +15,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 /// The properties of the endpoints above.
 pub(crate) const DEFAULT: Properties =
-    Properties { priority: Priority::Essential, ..Properties::DEFAULT };
+    Properties { cost: Cost::Body, priority: Priority::Essential, ..Properties::DEFAULT };
 
 /// A question about servers that an agent answers without the replicated state. `pretty`: the
 /// client wants indented JSON.

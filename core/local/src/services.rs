@@ -237,6 +237,11 @@ impl LocalServices {
         Settled { saved: self.files.has_saved(seq), synced: self.sync.has_synced(seq) }
     }
 
+    /// Whether all changes so far are on disk.
+    pub fn is_saved(&self) -> bool {
+        self.files.has_saved(self.change)
+    }
+
     fn health<'a>(&'a self, service: &'a LocalService) -> ServiceHealth<'a> {
         let checks: Vec<_> = self.tables.checks_about(&service.row.id).map(|it| &it.row).collect();
         ServiceHealth { status: aggregate(checks.iter().copied()), service: &service.row, checks }

@@ -2,23 +2,39 @@
 
 use tribune_base::time::{Duration, Instant};
 
+use crate::output::ChangeSeq;
+
 /// The timer of a TTL check.
 #[derive(Debug)]
 pub(crate) struct Ttl {
     ttl: Duration,
     /// `None` after a missed report, until the next one comes.
     expires: Option<Instant>,
+    /// The change by which a report has last given the catalog something new, such as another status.
+    pub(crate) changed: ChangeSeq,
+    /// From then on, a report is saved even if it equals the last one.
+    save_due: Instant,
 }
 
 impl Ttl {
     /// Starts the timer at the registration of the check.
     pub(crate) fn new(now: Instant, ttl: Duration) -> Self {
-        Self { ttl, expires: Some(now + ttl) }
+        Self { ttl, expires: Some(now + ttl), changed: ChangeSeq::default(), save_due: now }
     }
 
     /// Restarts the timer after a report.
     pub(crate) fn renew(&mut self, now: Instant) {
         self.expires = Some(now + self.ttl);
+    }
+
+    /// Whether to save a report. One that repeats the last one only renews the date of the file, which may therefore be
+    /// too old by a tenth of the TTL, and by a second at most.
+    pub(crate) fn take_save_due(&mut self, now: Instant, is_repetition: bool) -> bool {
+        let is_due = !is_repetition || self.save_due <= now;
+        if is_due {
+            self.save_due = now + (self.ttl / 10).min(Duration::from_secs(1));
+        }
+        is_due
     }
 
     /// Continues the timer after a restart of the agent. The last report was `age` ago. Returns whether it

@@ -49,6 +49,8 @@ enum Step {
     Drain { check_at: Instant, was_idle: bool },
     /// The members of these pools learn that this agent has left.
     Pools(BTreeSet<PoolKind>),
+    /// The last reports of checks reach the disk, for which their clients have not waited.
+    Save,
     /// The shell stops the agent.
     Done,
     /// This server was not removed, and keeps running.
@@ -77,8 +79,8 @@ impl Leave {
             Step::Consensus { .. } => {
                 self.removal.get_or_insert_with(|| Removal::new(cx.now()));
             }
-            Step::Pools(_) if self.is_permanent() => {}
-            Step::Drain { .. } | Step::Pools(_) | Step::Done | Step::Failed => {
+            Step::Pools(_) | Step::Save if self.is_permanent() => {}
+            Step::Drain { .. } | Step::Pools(_) | Step::Save | Step::Done | Step::Failed => {
                 return cx.fail(client, Error::ShuttingDown);
             }
         }
@@ -101,17 +103,19 @@ impl Leave {
             Step::Consensus { check_at } | Step::Drain { check_at, .. } => {
                 check_at.min(self.deadline)
             }
-            Step::Pools(_) => self.deadline,
+            Step::Pools(_) | Step::Save => self.deadline,
             Step::Done | Step::Failed => Instant::NEVER,
         }
     }
 
-    /// Takes the next steps, as far as they are possible. `consensus`: the agent is a server.
+    /// Takes the next steps, as far as they are possible. `consensus`: the agent is a server. `is_saved`: no change of its
+    /// services and checks waits for the disk.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
         consensus: Option<&mut Consensus>,
+        is_saved: bool,
     ) {
         let now = cx.now();
         if let Step::Consensus { check_at } = &mut self.step {
@@ -147,6 +151,9 @@ impl Leave {
         if let Step::Pools(pools) = &self.step
             && (pools.is_empty() || self.deadline <= now)
         {
+            (self.step, self.deadline) = (Step::Save, now + SAVE_MAX);
+        }
+        if matches!(self.step, Step::Save) && (is_saved || self.deadline <= now) {
             self.step = Step::Done;
             self.answer(cx, &Ok(Response::empty(200)));
             cx.push(Output::Stop { refusal: None, cache: None });
@@ -239,6 +246,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(3);
 
 /// The time in which the last responses leave, and busy agents turn to other servers.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a disk that is slow or full delays the end.
+const SAVE_MAX: Duration = Duration::from_millis(500);
 
 /// How long the members of the pools may take to learn that the agent has left.
 const POOLS_MAX: Duration = Duration::from_secs(15);

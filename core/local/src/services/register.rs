@@ -227,7 +227,8 @@ impl LocalServices {
         known.then_some(self.change)
     }
 
-    /// Handles a client's report to a TTL check.
+    /// Handles a client's report to a TTL check. Returns the change that the client has to wait for. If the status stays, that is
+    /// an earlier one, and the report is saved in the background.
     ///
     /// # Errors
     ///
@@ -241,17 +242,27 @@ impl LocalServices {
     ) -> Result<ChangeSeq, UpdateCheckError> {
         assert!(status != Status::Maintenance, "maintenance is not a status of a report");
         let check = self.tables.checks.get_mut(id);
-        let Some(LocalCheck { source: CheckSource::Ttl(ttl), output_max, .. }) = check else {
+        let Some(LocalCheck { source: CheckSource::Ttl(ttl), output_max, row, .. }) = check else {
             return Err(UpdateCheckError::NoTtl(id.to_owned()));
         };
         ttl.renew(now);
         let output = truncate(output, *output_max);
-        self.change = ChangeSeq(self.change.0 + 1);
+        let is_saved = ttl.take_save_due(now, (status, &output) == (row.status, &row.output));
+        let (mut awaited, report) = (ttl.changed, ChangeSeq(self.change.0 + 1));
+        self.change = report;
         self.observe(now, id, CheckOutcome { status, output });
-        self.save_state(id);
+        if report != self.change
+            && let Some(LocalCheck { source: CheckSource::Ttl(ttl), .. }) =
+                self.tables.checks.get_mut(id)
+        {
+            (ttl.changed, awaited) = (self.change, self.change);
+        }
+        if is_saved {
+            self.save_state(id);
+        }
         self.schedule(id);
         self.finish(now);
-        Ok(self.change)
+        Ok(awaited)
     }
 
     /// Enables maintenance of the node with a reason for people, or disables it with `None`. An empty

@@ -196,3 +196,41 @@ fn a_sidecar_keeps_its_port_and_ends_with_its_service() {
         assert_eq!(after.local.services().map(|it| it.port).collect::<Vec<_>>(), want);
     }
 }
+
+#[test]
+fn only_a_report_with_another_status_waits_for_the_disk_and_the_catalog() {
+    let mut agent = TestAgent::new();
+    agent.register_check(r#"{"Name":"c","TTL":"30s"}"#);
+    agent.update("c", Status::Passing, "fine");
+    agent.advance(5);
+    let report = |agent: &mut TestAgent, status, output| {
+        let change = agent.local.update_check(agent.now, "c", status, output).unwrap();
+        agent.local.is_settled(change) == Settled { saved: true, synced: true }
+    };
+    assert!(report(&mut agent, Status::Passing, "fine"));
+    assert!(report(&mut agent, Status::Passing, "still fine"));
+    assert!(!agent.local.is_saved());
+    agent.drain_outputs();
+    assert!(agent.local.is_saved());
+    assert_eq!(restart(&agent, 1, &[], &[]).output("c"), "still fine");
+
+    assert!(!report(&mut agent, Status::Critical, "down"));
+    // Its client may have given up, and repeats it.
+    assert!(!report(&mut agent, Status::Critical, "down"));
+    agent.drain_outputs();
+    assert!(report(&mut agent, Status::Critical, "down"));
+    assert_eq!(agent.catalog_check("c").unwrap().status, Status::Critical);
+}
+
+#[test]
+fn equal_reports_renew_their_file_once_in_a_second() {
+    let mut agent = TestAgent::new();
+    agent.register_check(r#"{"Name":"c","TTL":"30s"}"#);
+    let mut is_saved_after = |seconds| {
+        agent.advance(seconds);
+        agent.files.clear();
+        agent.update("c", Status::Passing, "fine");
+        !agent.files.is_empty()
+    };
+    assert_eq!([0, 0, 1, 0, 9].map(&mut is_saved_after), [true, false, true, false, true]);
+}

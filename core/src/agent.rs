@@ -233,7 +233,10 @@ impl Agent {
                 _ => local.checked(now, run, outcome),
             },
             Input::Engine(report) => local.on_engine(now, *report),
-            Input::Saved(change) => local.saved(cx, change),
+            Input::Saved(change) => {
+                local.saved(cx, change);
+                self.advance_leave();
+            }
             Input::SaveFailed(reason) => local.save_error = Some(reason),
             Input::Stop => self.stop(),
             Input::WallClock(wall) => self.on_wall_clock(now, wall),
@@ -582,7 +585,7 @@ impl Agent {
         let Self { cx, membership, local, leave, role, .. } = self;
         if let Role::Client(client) = role
             && is_answer
-            && matches!(target, Target::AnyServer | Target::Server(_))
+            && matches!(target, Target::AnyServer | Target::Server(_) | Target::Leader)
         {
             client.saved_cache.allow_saves();
         }
@@ -640,7 +643,8 @@ impl Agent {
     fn advance_leave(&mut self) {
         if let Some(leave) = &mut self.leave {
             let consensus = self.role.server_mut().map(Server::consensus_mut);
-            leave.advance(&mut self.cx, &mut self.membership, consensus);
+            let is_saved = self.local.services().is_saved();
+            leave.advance(&mut self.cx, &mut self.membership, consensus, is_saved);
         }
         self.leave.take_if(|it| it.has_failed());
     }

@@ -4,10 +4,11 @@
 //! its polls, `table` stores its views, and `shared_rows` their rows. `amendment` adds what no leader has recorded.
 //!
 //! `shared_query` lets equal blocking queries share a call, and `tokens` knows what tokens permit. `saved_cache` lets the views and
-//! the last answers outlive the process. `home` is the cluster of the agent.
+//! the last answers outlive the process. `home` is the cluster of the agent. `leader_watch` finds the leader for a busy agent.
 
 mod amendment;
 pub(crate) mod home;
+pub(crate) mod leader_watch;
 mod link;
 pub(crate) mod lookups;
 pub(crate) mod moves;
@@ -24,6 +25,7 @@ use tribune_api::diagnosis::Finding;
 use tribune_base::time::Instant;
 
 use self::home::Home;
+use self::leader_watch::LeaderWatch;
 use self::lookups::Lookups;
 use self::moves::ClientMoves;
 use self::problem_tag::ProblemTag;
@@ -49,6 +51,7 @@ pub(crate) struct Client {
     pub(crate) saved_cache: SavedCacheState,
     pub(crate) shared_queries: SharedQueries,
     problem_tag: ProblemTag,
+    leader_watch: LeaderWatch,
 }
 
 impl Client {
@@ -61,6 +64,7 @@ impl Client {
             saved_cache: SavedCacheState::default(),
             shared_queries: SharedQueries::default(),
             problem_tag: ProblemTag::default(),
+            leader_watch: LeaderWatch::default(),
         }
     }
 
@@ -133,6 +137,7 @@ impl Client {
     pub(crate) fn advance(&mut self, cx: &mut Cx, membership: &Membership, local: &LocalSync) {
         self.lookups.advance(cx, (membership, local.services()));
         self.tokens.advance(cx);
+        self.leader_watch.advance(cx);
         self.review_restored_tokens(cx);
     }
 
@@ -153,6 +158,8 @@ impl Client {
                 self.tokens.on_response(cx, question, response);
             }
             Origin::TokenWatch(it) => self.tokens.on_watched(cx, it, result),
+            Origin::LeaderWatch => self.leader_watch.on_watched(cx, &result),
+            Origin::LeaderCheck(server) => self.leader_watch.on_checked(cx, server, &result),
             Origin::Sync(id) => {
                 match &result {
                     Ok(Reply::Committed(all)) if let [Ok(it)] = &all[..] => {

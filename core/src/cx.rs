@@ -4,6 +4,7 @@
 pub(crate) mod calls;
 pub(crate) mod deadlines;
 pub(crate) mod directory;
+pub(crate) mod leader_route;
 pub(crate) mod local_writes;
 pub(crate) mod outage;
 pub(crate) mod own_writes;
@@ -469,6 +470,21 @@ impl Cx {
     /// The leader has changed, or is no longer known.
     pub(crate) fn on_leader_changed(&mut self, leader: Option<ServerId>) {
         self.with_calls(|calls, now, servers| calls.on_leader_changed(now, servers, leader));
+    }
+
+    /// The number of calls so far that are faster at the leader.
+    pub(crate) const fn leader_demand(&self) -> u64 {
+        self.calls.route().demand
+    }
+
+    /// Whether this client agent sends those calls to the leader.
+    pub(crate) const fn has_leader_route(&self) -> bool {
+        self.calls.route().leader.is_some()
+    }
+
+    /// Begins or ends that. The calls at the previous leader go to another server.
+    pub(crate) fn set_leader_route(&mut self, leader: Option<ServerId>) {
+        self.with_calls(|calls, now, servers| calls.set_route(now, servers, leader));
     }
 
     /// The client no longer needs the result of its call.

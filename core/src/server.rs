@@ -22,6 +22,7 @@ mod halt;
 pub(crate) mod incoming;
 mod integrity;
 mod intentions;
+pub(crate) mod leader_watches;
 mod leadership;
 mod lock;
 mod members;
@@ -84,6 +85,7 @@ use contact::GossipContact;
 use discovery::Discovery;
 use generations::Generations;
 use halt::Halt;
+use leader_watches::LeaderWatches;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
 use moves::Moves;
@@ -104,6 +106,7 @@ pub(crate) struct Server {
     reads: Reads,
     publisher: Publisher,
     token_watches: TokenWatches,
+    leader_watches: LeaderWatches,
     writes: Writes,
     locks: LockWaits,
     discovery: Discovery,
@@ -169,6 +172,7 @@ impl Server {
             reads: Reads::new(cx.config()),
             publisher: Publisher::default(),
             token_watches: TokenWatches::default(),
+            leader_watches: LeaderWatches::default(),
             writes: Writes::default(),
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
@@ -198,6 +202,7 @@ impl Server {
                 writes.on_connection_closed(connection);
                 self.publisher.remove(connection);
                 self.token_watches.remove(connection);
+                self.leader_watches.remove(connection);
             }
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
             Input::Probed(id, result) => consensus.on_probed(cx, id, result),
@@ -322,6 +327,7 @@ impl Server {
         let clients = clients
             .min(self.publisher.poll_timeout())
             .min(self.token_watches.poll_timeout())
+            .min(self.leader_watches.poll_timeout())
             .min(self.writes.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
@@ -465,6 +471,9 @@ impl Server {
                 let state = self.is_recent(cx).then(|| self.replica.view());
                 self.token_watches.on_call(cx, state, id, versions);
             }
+            Call::WatchLeader { known, demand } => {
+                self.leader_watches.on_call(cx, consensus, id, known, demand)
+            }
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
             Call::ClusterKey => {
                 let keys = cx.security().cluster_keys.0.to_vec();
@@ -546,6 +555,8 @@ impl Server {
             Origin::Client(_)
             | Origin::Token(_)
             | Origin::TokenWatch(_)
+            | Origin::LeaderWatch
+            | Origin::LeaderCheck(_)
             | Origin::Findings(_)
             | Origin::Sync(_)
             | Origin::ReadCatalog(_)
@@ -564,6 +575,7 @@ impl Server {
     /// Sends the queued proposals to the leader, and the changes of their views and tokens to client agents.
     pub(crate) fn send_queued(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
+        self.leader_watches.advance(cx, &self.consensus);
         self.publisher.advance(cx, &self.consensus, &self.replica);
         if self.token_watches.poll_timeout() <= cx.now() {
             let state = self.is_recent(cx).then(|| self.replica.view());

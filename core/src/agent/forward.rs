@@ -50,6 +50,9 @@ impl Agent {
         let Role::Client(client) = &mut self.role else { return self.pass_on(id, call, result) };
         match result.as_ref().map_or((None, None), |it| (it.committed, it.meta)) {
             (Some(index), _) => client.lookups.on_write(self.cx.now(), index),
+            (None, Some(meta)) if *target == Target::Leader => {
+                client.lookups.on_answer_of_leader(self.cx.now(), meta.index);
+            }
             (None, meta) => client.lookups.on_answer(meta.map(|it| it.index)),
         }
         let Some(mut batch) = client.shared_queries.on_result(&mut self.cx, id) else {

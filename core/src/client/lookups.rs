@@ -272,6 +272,13 @@ impl Lookups {
         }
     }
 
+    /// The same for an answer of the leader. The server of the views may not have its index yet.
+    pub(crate) fn on_answer_of_leader(&mut self, now: Instant, index: Index) {
+        if self.link.contact.through < index && !bug!(V10) {
+            self.on_write(now, index);
+        }
+    }
+
     /// The servers have committed a write of this agent or its clients at `index`. The next lookup must see it.
     pub(crate) fn on_write(&mut self, now: Instant, index: Index) {
         self.link.end_lease();

@@ -315,6 +315,7 @@ impl LocalSync {
             | Reply::Run(_)
             | Reply::Hash(_)
             | Reply::Tokens(_)
+            | Reply::Leader(_)
             | Reply::Findings(_)
             | Reply::GossipKeys(_)
             | Reply::Delivery(_)

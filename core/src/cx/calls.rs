@@ -17,6 +17,7 @@ use tribune_gossip::ExchangeId;
 use tribune_local::SyncId;
 
 use super::directory::{LAG_MAX, ServerDirectory};
+use super::leader_route::{LeaderRoute, Need};
 use crate::contract::output::Output;
 use crate::cx::deadlines::Deadlines;
 use crate::cx::pending::Proposer;
@@ -33,6 +34,7 @@ pub(crate) struct Calls {
     deadlines: Deadlines<CallId>,
     /// Invariant: the pending calls whose result goes to a client.
     of_clients: IdMap<RequestId, CallId>,
+    route: LeaderRoute,
     last_id: u64,
     rng: Rng,
     outputs: VecDeque<Output>,
@@ -47,6 +49,9 @@ struct PendingCall {
     origin: Origin,
     /// The server that has the call now, and its address.
     sent_to: Option<(ServerId, Arc<str>)>,
+    need: Need,
+    /// Whether that server has it as the leader, instead of the agent's usual server.
+    is_direct: bool,
     /// Servers that failed since all of them were available.
     tried: BTreeSet<ServerId>,
     /// Whether a server was already retried after its connection broke.
@@ -91,6 +96,10 @@ pub(crate) enum Origin {
     Token(Question),
     /// This client agent, with the number of its watch of tokens.
     TokenWatch(u64),
+    /// This client agent, which asks a follower for the leader.
+    LeaderWatch,
+    /// This client agent, which asks a server whether it leads.
+    LeaderCheck(ServerId),
     /// This server, which asks the client agent with this name for its problems.
     Findings(Arc<str>),
     /// The leader's copy of the primary datacenter's tokens and policies.
@@ -150,6 +159,7 @@ pub(crate) enum Checkup {
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct CallResult {
     pub(crate) origin: Origin,
+    /// [`Target::Leader`] also for a call for any server that the leader has answered on its [route](LeaderRoute).
     pub(crate) target: Target,
     pub(crate) result: Result<Reply, RpcError>,
     /// Whether the call is a read that has failed only because its server or its connection was too slow.
@@ -162,6 +172,7 @@ impl Calls {
             pending: IdMap::default(),
             deadlines: Deadlines::default(),
             of_clients: IdMap::default(),
+            route: LeaderRoute::default(),
             last_id: 0,
             rng: Rng::stream(seed, "calls"),
             outputs: VecDeque::new(),
@@ -180,11 +191,20 @@ impl Calls {
         origin: Origin,
         (wait, deadline): (Duration, Instant),
     ) {
+        let need = match (&target, &origin) {
+            (Target::AnyServer, Origin::Client(_) | Origin::Sync(_) | Origin::ReadCatalog(_)) => {
+                Need::of(&call, !wait.is_zero(), &servers.datacenter)
+            }
+            _ => Need::Nothing,
+        };
+        self.route.demand += u64::from(need == Need::Leader);
         let pending = PendingCall {
             call,
             target,
             origin,
             sent_to: None,
+            need,
+            is_direct: false,
             tried: BTreeSet::new(),
             repeated: false,
             outlives_leader: false,
@@ -207,10 +227,17 @@ impl Calls {
         result: Result<Reply, RpcError>,
     ) {
         // A response can arrive after the deadline, or after the call went to another server.
-        let Some(pending) = self.remove(id) else { return };
+        let Some(mut pending) = self.remove(id) else { return };
         let server = pending.sent_to.as_ref().map(|(server, _)| *server);
-        match result {
+        // Each server has its own rate limits, and those of the leader must not hold for more agents than before.
+        let is_limited =
+            pending.is_direct && matches!(&result, Ok(Reply::Response(it)) if it.status == 429);
+        match if is_limited { Err(RpcError::Overloaded) } else { result } {
             Ok(reply) => {
+                if pending.is_direct {
+                    self.route.on_answer(now, pending.need);
+                    pending.target = Target::Leader;
+                }
                 match server {
                     // The next query of a watcher would miss changes there, too.
                     Some(it) if pending.wait.is_some() && lags(&reply) => {
@@ -280,6 +307,23 @@ impl Calls {
                     && it.sent_to.as_ref().is_some_and(|(to, _)| Some(*to) != leader)
         };
         self.interrupt(now, servers, RpcError::LeadershipLost, is_obsolete);
+    }
+
+    pub(crate) const fn route(&self) -> &LeaderRoute {
+        &self.route
+    }
+
+    /// Sends the calls that need the leader to this one. Those at the previous one go to another server, because nothing
+    /// would report that it hangs.
+    pub(crate) fn set_route(
+        &mut self,
+        now: Instant,
+        servers: &ServerDirectory,
+        leader: Option<ServerId>,
+    ) {
+        if std::mem::replace(&mut self.route.leader, leader).is_some_and(|it| Some(it) != leader) {
+            self.interrupt(now, servers, RpcError::ConnectionLost, |it| it.is_direct);
+        }
     }
 
     /// Ends the present attempt of some calls.
@@ -396,7 +440,10 @@ impl Calls {
         {
             pending.deadline = pending.deadline.min(now + CUT_OFF_MAX);
         }
-        pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
+        let leader =
+            self.route.pick(now, servers, pending.need).filter(|_| pending.tried.is_empty());
+        pending.is_direct = leader.is_some();
+        pending.sent_to = leader.or_else(|| pick(servers, now, &pending.target, &pending.tried));
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {
                 let error = pending.error;
@@ -540,6 +587,8 @@ impl Origin {
             | Self::ReadCatalog(_)
             | Self::Poll(_)
             | Self::TokenWatch(_)
+            | Self::LeaderWatch
+            | Self::LeaderCheck(_)
             | Self::Findings(_)
             | Self::Exchange(..)
             | Self::Keyring(..)

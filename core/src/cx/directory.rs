@@ -4,7 +4,8 @@
 //!
 //! An agent calls the nearest server that is alive, by the pool's network coordinates. Random numbers
 //! decide between servers that are equally near, so that the agents of a datacenter call different ones.
-//! An agent stays with its server, because the answers of another one may be older.
+//! An agent stays with its server, because the answers of another one may be older. A busy client agent sends some calls
+//! [to the leader](super::leader_route) instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -427,6 +428,13 @@ impl ServerDirectory {
         tried: &BTreeSet<ServerId>,
     ) -> Option<(ServerId, &Arc<str>)> {
         self.pick_in(now, &self.datacenter, tried)
+    }
+
+    /// The address of a server of this datacenter, unless a call or the pool has found it down.
+    pub(crate) fn healthy_address(&self, now: Instant, id: ServerId) -> Option<&Arc<str>> {
+        let is_healthy =
+            |it: &&KnownServer| it.penalty(now) == (false, false) && it.tags.halt.is_none();
+        self.own_server(id).filter(is_healthy).map(|it| &it.address)
     }
 
     fn has_unreachable_datacenter(&self, now: Instant) -> bool {

@@ -9,6 +9,7 @@
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
 //! | [`Poll`](Call::Poll) | agents of this datacenter | yes | bulk | the updates of its views |
 //! | [`WatchTokens`](Call::WatchTokens) | agents of this datacenter | yes | bulk | the tokens that may have changed |
+//! | [`WatchLeader`](Call::WatchLeader) | agents of this datacenter | yes | bulk | the leader, if the caller may use it |
 //! | [`Findings`](Call::Findings) | servers of this cluster | yes | bulk | the problems of the client agent |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
@@ -165,6 +166,16 @@ pub enum Call {
     /// replaces the caller's earlier watch.
     #[n(30)]
     WatchTokens(#[n(0)] Vec<(Option<Digest>, u64)>),
+    /// Return the leader, if it has room for the requests of the caller. A follower waits while the caller knows the answer.
+    #[n(33)]
+    WatchLeader {
+        /// The last answer.
+        #[n(0)]
+        known: Option<ServerId>,
+        /// A measure of the caller's recent requests.
+        #[n(1)]
+        demand: u64,
+    },
     /// Asks the client agent with this name for the problems that it has announced.
     #[n(31)]
     Findings(#[n(0)] String),
@@ -351,6 +362,9 @@ pub enum Reply {
     /// Of [`Call::WatchTokens`].
     #[n(30)]
     Tokens(#[n(0)] Vec<Option<Digest>>),
+    /// Of [`Call::WatchLeader`].
+    #[n(33)]
+    Leader(#[n(0)] Option<ServerId>),
     /// Of [`Call::Findings`].
     #[n(31)]
     Findings(#[n(0)] Vec<Finding>),
@@ -486,6 +500,7 @@ impl Call {
             | Self::ReadNode(..)
             | Self::Poll(_)
             | Self::WatchTokens(_)
+            | Self::WatchLeader { .. }
             | Self::Findings(_)
             | Self::Meet(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
@@ -509,6 +524,7 @@ impl Call {
             Self::ReadNode(..)
             | Self::Poll(_)
             | Self::WatchTokens(_)
+            | Self::WatchLeader { .. }
             | Self::Findings(_)
             | Self::Exchange { .. }
             | Self::Leave { .. }
@@ -678,3 +694,6 @@ impl From<RpcError> for Error {
 pub const RESPONSE_LEN_MAX: usize = 127 << 20;
 
 pub(crate) const KNOWN_MAX: usize = 4_096;
+
+/// How long a follower holds a [`Call::WatchLeader`] whose answer stays the same.
+pub(crate) const LEADER_HOLD: Duration = Duration::from_secs(10);

@@ -12,6 +12,7 @@ mod failover;
 mod forgery;
 mod identity;
 mod late_news;
+mod leader_route;
 mod lock;
 mod narrow;
 mod own_writes;

@@ -52,6 +52,8 @@ impl World {
                 self.report_handshake(id, to, &name);
                 self.pending.insert(id, name.clone());
                 if let rpc::Call::Forward(forward) = call {
+                    let caller = self.callers[id.connection as usize].0.clone();
+                    self.recipients.insert(caller, name.clone());
                     let from = self.datacenter_of(id);
                     self.step(&name, move |it| it.on_forward(id, &from, wait, forward));
                 } else {

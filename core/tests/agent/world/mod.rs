@@ -67,6 +67,8 @@ pub struct World {
     pub replication: BTreeMap<u8, tribune_core::config::KvReplication>,
     /// How many requests were forwarded between datacenters.
     pub forwards: usize,
+    /// By agent, the one that has got its last forwarded request.
+    pub recipients: BTreeMap<String, String>,
     /// What the permissive mode has reported.
     pub tolerated: Vec<String>,
     /// The last answer to [`Call::NeedsRejoin`].
@@ -150,6 +152,7 @@ impl World {
             misrouting: false,
             in_pieces: false,
             forwards: 0,
+            recipients: BTreeMap::new(),
             tolerated: Vec::new(),
             needs_rejoin: false,
             replication: BTreeMap::new(),

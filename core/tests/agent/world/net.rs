@@ -31,6 +31,8 @@ pub struct Losses {
     pub entries_for: Option<String>,
     /// The address that gets packets, but no messages.
     pub deaf: Option<String>,
+    /// An agent, and an address that gets no message of it.
+    pub calls_to: Option<(ServerId, String)>,
     sent: u64,
 }
 
@@ -49,6 +51,8 @@ impl Net<'_> {
         let has_entries = matches!(&message, Sent::Message(it) if matches!(it.raft(), Some(Message::AppendEntries { .. })));
         let is_lost = is_lost || has_entries && self.losses.entries_for.as_deref() == Some(to);
         let is_lost = is_lost || self.losses.deaf.as_deref() == Some(to);
+        let is_lost =
+            is_lost || self.losses.calls_to.as_ref().is_some_and(|it| it.0 == from && it.1 == to);
         if is_lost || overflows_queue(self.messages, to, &message) {
             return;
         }

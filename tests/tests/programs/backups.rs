@@ -1,4 +1,4 @@
-//! Follows the recipe of `docs/offsite-backups.md`, with the blocks of that page, against the S3 of `SeaweedFS`.
+//! Follows the recipe of `docs/backups.md`, with the blocks of that page, against the S3 of `SeaweedFS`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -29,8 +29,8 @@ fn three_secrets_and_the_bucket_bring_a_destroyed_cluster_back() {
                 .unwrap();
 
             let mut all = Datacenter::start_with(Mode::Secure, |it| {
-                let settings =
-                    block("backup {").replace("/var/lib/tribune", it.dir().to_str().unwrap());
+                let settings = block("tribune-backup/upload")
+                    .replace("/var/lib/tribune", it.dir().to_str().unwrap());
                 it.add_argument(format!("-hcl={settings}"));
                 it.add_argument(r#"-hcl=backup { interval = "2s" }"#);
             });
@@ -70,7 +70,7 @@ fn three_secrets_and_the_bucket_bring_a_destroyed_cluster_back() {
             assert_eq!(all.client.get("/v1/kv/app/password").status, 404);
             let connection = all.client.command(&[]);
             output(
-                shell(&block("snapshot restore"))
+                shell(&block("restore latest.snap"))
                     .envs(connection.get_envs().filter_map(|it| Some((it.0, it.1?)))),
             );
             assert_eq!(all.client.get("/v1/kv/app/password?raw").text(), "swordfish");
@@ -90,7 +90,7 @@ fn folder(name: &str) -> PathBuf {
 
 /// The code block of the page that contains `text`.
 fn block(text: &str) -> String {
-    let code = code_block("docs/offsite-backups.md", text);
+    let code = code_block("docs/backups.md", text);
     let code = code.replace("https://s3.example.com", "http://127.0.0.1:8333");
     code.replace("/etc/tribune-backup", folder("etc").to_str().unwrap())
 }

@@ -5,6 +5,43 @@
 //!                                     │              └─> leadership: what the leader does besides
 //!                                     └─> other servers
 //! ```
+//!
+//! # The work of the main thread
+//!
+//! Writes and heartbeats wait for this work, so it is in proportion to the change, or runs in short slices. After each
+//! batch of entries:
+//!
+//! | Work | Grows with |
+//! | --- | --- |
+//! | applying the entries | the rows that they change. For a policy, also the distinct sets of policies and roles that include it |
+//! | waking blocking queries, cache subscriptions and lock queues | the watchers of these rows |
+//! | answering the requests that waited for the entries | these requests |
+//! | checking watchers after a change of a token | the watchers with that token, in slices of 16 tokens |
+//! | the same after a change of a policy or a role in use | all watchers, in the same slices |
+//! | telling client agents of changed tokens | all tokens that they remember, in slices of 1,024 |
+//! | finding the nodes of new members, and new or ended mass failures | the changed nodes and services |
+//! | finding the next deadline of a session, key, token or mass failure | nothing: each has an index |
+//!
+//! On a timer:
+//!
+//! | Work | Grows with |
+//! | --- | --- |
+//! | ending waits, sessions, keys, tokens and tombstones | those that are due |
+//! | answering the polls of client agents | the due polls, in rounds of a few milliseconds |
+//! | starting the checks of external nodes | the due checks, and the changed nodes |
+//! | comparing the members with the catalog | all members, in slices of 256 |
+//! | ending mass failures, at most once a second | those that end. Before format 3, also all others |
+//!
+//! These passes have no slices, because they are rare or do little for each item:
+//!
+//! | When | The thread visits |
+//! | --- | --- |
+//! | a server becomes the leader | all sessions, waits for locks and external nodes |
+//! | a snapshot or a backup replaces the state | all watchers |
+//! | the settings of access control change, or an auth method is deleted | all tokens, and for settings all watchers |
+//! | each second without a leader, or while the server stops | all requests |
+//! | autopilot runs, a comparison of members begins, or metrics are read | the names of all members or nodes |
+//! | every ten seconds | all names that client agents cache, to free their updates |
 
 mod anti_entropy;
 mod availability;

@@ -8,6 +8,9 @@
 //! 2. A lookup that has not got a thread yet ends with its last caller.
 //! 3. Each `History` has threads of its own, and the names of one domain cannot take all of them.
 //! 4. `localhost` and the names in `/etc/hosts` have further threads.
+//!
+//! Names that have answered get 256 threads, new ones 128, those that have timed out 64, and those of rule 4 eight. A
+//! limit on the data segment lowers these numbers. One domain gets three quarters of each of the first three.
 
 mod hosts;
 

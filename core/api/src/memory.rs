@@ -3,6 +3,13 @@
 //! Each request is bounded by [its own limits](crate::limits). The budget bounds their sum. Its reservations are
 //! estimates, and the state, the views and the agent's own services have none. So it also follows [what the process really
 //! uses](Ledger::on_measured).
+//!
+//! With less than an eighth of the memory free, new blocking queries are refused, and a client that has read nothing for
+//! a second loses its answer. With less than a sixteenth, all blocking queries end, and connections are closed after
+//! their response. A budget of zero turns these rules off.
+//!
+//! The reservations can exceed the budget: connections and blocking queries may take one and a half times its size, and
+//! short requests may overdraw it.
 
 use bytes::Bytes;
 

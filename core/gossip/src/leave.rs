@@ -2,6 +2,9 @@
 //! itself dead, and then waits while the others spread these messages.
 //!
 //! Both messages have the id of the member, because a successor may have its name by now.
+//!
+//! A forced leave and the leaves of 0.4.0 have only a name, and servers of 0.4.0 read only the name. So they can remove a
+//! running node from the catalog, which ends its sessions. Its agent refutes that, and registers its services again.
 
 use std::sync::Arc;
 

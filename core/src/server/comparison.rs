@@ -14,6 +14,9 @@
 //!
 //! A state from a snapshot has the faults of its source. So it is a *copy*, and no witness, until a majority of witnesses
 //! or all voters have had its hash.
+//!
+//! The pause between two comparisons is ten seconds, and one more second for each MiB of the state. A server that differs
+//! keeps answering for that long.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,10 @@
 //! contradiction, and would forget: a committed entry, and the compacted terms. They are at most a second behind.
 //!
 //! An older disk does not set the clock back. So the wall time in milliseconds is a term that no lost history has used.
+//!
+//! A server misses a loss of the last second before its own crash, and may miss one if the leader was itself rebuilt from
+//! a snapshot. If the clocks have gone back too, the server with the lost writes can lead, and the others halt. Or the
+//! two histories get the same term and are mixed, until the comparison of the states finds that.
 
 use std::fmt;
 use std::str::FromStr;

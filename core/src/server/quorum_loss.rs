@@ -2,6 +2,10 @@
 //!
 //! The quorum is lost if this server has had no leader for longer than an election takes, and gossip reports so many
 //! voters as failed that none can be elected. That lasts until there is a leader again, which then records the failures.
+//!
+//! A server that hears no other agent of its datacenter may be the one that is cut off. It answers only stale reads, with
+//! all instances. A query whose targets have no instances either returns those of the catalog. Reads that permit no stale
+//! answer still fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -17,6 +17,12 @@
 //!
 //! Servers of earlier releases refuse nothing. So their recovery counts as the later and as a needed one, and a side
 //! of them that contests a recovery goes on.
+//!
+//! # Limits
+//!
+//! A wrong clock can choose the wrong side. So can a restart of the whole earlier side in the first three seconds of the
+//! recovery. A side that has had an outage of ten minutes since the recovery began counts as one without a leader. A
+//! client agent that has missed an `abandon` needs an operator's join.
 
 use std::collections::BTreeMap;
 use std::fmt;

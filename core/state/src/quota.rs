@@ -4,6 +4,10 @@
 //! so a state above it opens and shrinks as usual.
 //!
 //! Restores and deletions can add versions to the history of keys. `trim.rs` makes room for them.
+//!
+//! A new leader does not make writes wait until it has applied its log, so those of its first moments can exceed the
+//! quota. At the quota, the output of a check may be cut. A restore is refused if the backup and the rows that stay
+//! exceed the quota by more than a quarter.
 
 mod trim;
 

@@ -1,5 +1,9 @@
 //! The scrub reads the log and the snapshots of a running server, to find damage while the state in memory can still
 //! replace them.
+//!
+//! A server that loses the segment in use begins a pass at once. After damage, it continues its log in a new segment, and
+//! saves a snapshot that replaces the earlier files. That needs no other server, but waits until the entries in the log
+//! are committed.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,9 @@
 //!
 //! hyper parses and frames all messages. The code around it does what hyper has no setting for: it counts buffers in the
 //! memory budget, drops clients that stall, and accepts the characters that `curl` sends unescaped.
+//!
+//! Over HTTP/2, a request with such characters can fail if it is longer than 16 KiB, or if it is one of dozens that
+//! arrive on a new connection before the client has the agent's settings.
 
 mod body;
 mod escape;

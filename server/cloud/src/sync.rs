@@ -1,4 +1,7 @@
 //! `tribune sync kubernetes`: executes the steps of a [`Mirror`] while this process holds the lock of its node.
+//!
+//! It finds two changes only by polling: manual edits of its instances within a minute, and a restore of etcd within six.
+//! It reads the kubeconfig, its token and its CA again for each request, and uses no proxy.
 
 mod lock;
 mod probe;

@@ -1,4 +1,8 @@
 //! What the operator of a scenario does, as the blocks `action` describe it.
+//!
+//! Without `on`, the command goes to the first server of the named datacenter, for `share` to that of the first
+//! datacenter, and for `retire` to that of the first other one. An action waits for the end of the previous one. If it
+//! fails, the report has a warning, and the run goes on. A `share` without a time is done before the clients start.
 
 use tribune_base::time::Duration;
 

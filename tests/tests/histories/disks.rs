@@ -1,6 +1,11 @@
 //! Histories in which each server has a loop device, which loses power, fails flushes, and loses files.
 //!
 //! `TRIBUNE_FAULTS` sets the number of faults of each test.
+//!
+//! After a power cut, a server starts from a copy of its device, which lacks the page cache. A flush fails because the
+//! device has no space for the unused blocks of the log. Two tests let `strace` skip flushes, and fail unless a history
+//! shows that. The one for snapshots needs ext4 without a journal, because the journal makes a rename durable with the
+//! next flush of any directory.
 
 mod files;
 mod nemesis;

@@ -7,6 +7,10 @@
 //! | `TRIBUNE_SEED` | determines the clients and the faults |
 //! | `TRIBUNE_WORKLOADS` | selects the workloads whose names contain one of these texts, which commas separate |
 //! | `TRIBUNE_JOBS` | how many workloads run at once, at most |
+//!
+//! `tests/check-release judge` builds both binaries. To compare two others, which must be dynamic and equally optimised,
+//! set the variables and run `cargo test --test histories last_release -- --ignored --nocapture`. The whole table, and
+//! the logs of failed workloads, stay in `target/tmp`.
 
 mod accepted;
 mod commands;

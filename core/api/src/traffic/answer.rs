@@ -1,4 +1,7 @@
 //! The answers of the API. They have only the names that the caller may see.
+//!
+//! A token is *unconfirmed* if it is invalid, or if a client agent has not had an answer for it yet. Targets that the
+//! caller may not see are added up as hidden.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,7 @@
 //! Keeps the spare connections free for short requests, while all others are taken.
+//!
+//! When memory or open files are short, the agent still accepts up to 64 of them, so that operators can reach it. Each
+//! serves one request, and refuses blocking queries and streams.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

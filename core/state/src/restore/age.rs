@@ -2,6 +2,8 @@
 //!
 //! The servers take it from the backup's last [sample](crate::history) of the time. That is wrong if a clock was once
 //! ahead. So the agent that uploads a backup corrects the samples by the time in the archive.
+//!
+//! The index jumps by a million for each second of the age. A backup with a time in the future counts as a week old.
 
 use bytes::Bytes;
 use minicbor::Decoder;

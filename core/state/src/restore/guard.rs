@@ -1,5 +1,9 @@
 //! What the leader checks before it commits a restore: the backup may be the wrong one, and may have tokens that were
 //! deleted since. The log gets only ordinary commands, so servers of all releases apply them alike.
+//!
+//! The locks, reports, keys with a TTL and management tokens of a cluster do not count as its data, so a new cluster
+//! takes any backup. Tokens that the restore of an older backup has removed count as deleted. If any token is deleted,
+//! that of the caller stays. No option brings back the management token that a rotation has ended.
 
 use minicbor::{Decode, Encode};
 use tribune_base::id::{Index, Uuid};

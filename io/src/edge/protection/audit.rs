@@ -1,4 +1,8 @@
 //! The records of the audit log: lines of JSON in the format of the original's Enterprise edition.
+//!
+//! Secrets are hidden wherever they stand in a request. A follower can miss a new one for a moment, unless it is the
+//! request's token, follows `token=`, or stands in the place of an accessor. At a client agent, only the second record
+//! has the accessor.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! What a sync says about itself in the value of its lock.
+//!
+//! A sync is *waiting* if it cannot read its cluster, may not correct some instances, or is more than five seconds behind
+//! with its writes. Otherwise it is *following*.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! `tribune datacenter retire`
+//!
+//! Without `-force`, it watches a running datacenter for ten seconds. It refuses if there are lost changes or callers
+//! from other datacenters, or if either is unknown.
 
 use std::thread;
 use std::time::Duration;

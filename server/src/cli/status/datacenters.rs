@@ -1,4 +1,8 @@
 //! The rows of `tribune status -all`, one for each datacenter.
+//!
+//! A datacenter is critical if it does not answer, has no leader, or has a primary that was rebuilt. A secondary that has
+//! never copied is at least a warning. One that refuses the token, or shows it less than the agent's datacenter does, is
+//! unknown. That does not change the exit code if it belongs to another federation.
 
 use std::process::ExitCode;
 use std::thread;

@@ -1,4 +1,7 @@
 //! Finds out after a run which acknowledged writes were undone, and checks that a datacenter lists each of them.
+//!
+//! A write that a restore has undone need not be listed. The check needs all datacenters to answer and to agree in the
+//! end, which a retired one does not.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

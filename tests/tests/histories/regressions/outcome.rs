@@ -6,6 +6,13 @@
 //! 1. The difference has the least size of its [`Scale`].
 //! 2. Each run of the new binary is worse than each run of the old one.
 //! 3. For a share, Fisher's exact test gives chance at most [`CHANCE_MAX`].
+//!
+//! | Outcome | Least size |
+//! | --- | --- |
+//! | a share of samples | 2 points, plus a third of its distance from 0 or 100 %. Fisher's exact test must give at most 0.2 % |
+//! | a time | 30 %, and 1 s |
+//! | processor time, the least of several batches | 70 %, and 50 µs |
+//! | a zone's share | 8 points |
 
 use std::collections::{BTreeMap, BTreeSet};
 

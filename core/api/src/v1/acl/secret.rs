@@ -1,4 +1,7 @@
 //! Where secrets enter and leave the API.
+//!
+//! A secret reads as `<hidden>` if this server lacks the cluster key under which it was stored. That can also happen to a
+//! token that is created as a rotation ends, if all servers restart within a minute.
 
 use std::borrow::Cow;
 

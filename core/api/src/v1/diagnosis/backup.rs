@@ -2,6 +2,9 @@
 //!
 //! It is no part of the replicated state. Each server knows the files that it has saved and the downloads that it has
 //! served, and its report has the newest of each kind that it has heard of. So a record outlasts its server.
+//!
+//! If all servers restart at once, they find their own files again, but forget the downloads. They do not notice that a
+//! file is deleted.
 
 use std::cmp::Reverse;
 

@@ -7,6 +7,10 @@
 //! ```
 //!
 //! Only what a person should act on is more than a notice. A restart or a deployment is a notice until it lasts too long.
+//!
+//! The end of maintenance begins that time again. A service that loses its last instance while it is down is a warning
+//! for up to a minute, and critical if clients go on looking it up. `block_endpoints` blocks the status together with
+//! keys, health, the catalog or the diagnosis.
 
 mod catalog;
 mod facts;

@@ -1,4 +1,7 @@
 //! Finds credentials for AWS, in the places where its own programs look for them.
+//!
+//! A profile that assumes a role or uses SSO fails the join if `AWS_PROFILE` names it. For the default profile, the agent
+//! warns and goes on to the next source.
 
 use roxmltree::Document;
 use serde_json::Value;

@@ -1,4 +1,7 @@
 //! The client for the API of Docker and Podman. [`tribune_local::container`] decides what to ask.
+//!
+//! Podman sends no event when a stop begins, so the agent asks it once a second. `podman kill` takes a container out
+//! only when its process ends.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,6 +2,9 @@
 //!
 //! Each function has a portable branch. A build with the variable `TRIBUNE_PORTABLE` takes those on Linux too, so that
 //! they can be tested without a Mac.
+//!
+//! On macOS, the limit of open files is 10,240, the node id is always random, and the metrics of the process's memory
+//! and processor time are missing.
 
 pub mod machine;
 pub(crate) mod memory;

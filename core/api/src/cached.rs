@@ -1,4 +1,9 @@
 //! `?cached` and `?stale`: when an agent may answer its client from a view, or with an earlier answer of the servers.
+//!
+//! The servers answer a request for a page, with `?near` or for another datacenter, a blocking query for a prefix
+//! without keys, and a request whose token may not read the whole prefix, or the service and all nodes. An entry's
+//! index does not go back when the agent changes its server. Access is checked for each token, but the data is stored
+//! once. A server confirms the entries in use about once a second, with one call for the agent's whole cache.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

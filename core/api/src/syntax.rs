@@ -1,5 +1,11 @@
 //! Checks the values of keys, and splits configuration files into their settings. `tribune kv` and the web editor
 //! share these rules. An error names the line, and quotes no value.
+//!
+//! Values such as `1.10`, `NO` and `${HOME}` keep their spelling. Several documents in one file are refused, and so are
+//! custom YAML tags. YAML may be indented as loosely as Spring and `PyYAML` allow, but a comment needs a space before
+//! its `#`. TOML with placeholders, such as `${SIZE}`, only gets a warning if it is valid with numbers in their places.
+//! Without a known extension, a value that was JSON or YAML must stay so, and a new value counts as JSON if it begins
+//! like JSON. Spring's key `data` can also begin like YAML.
 
 mod dotenv;
 pub(crate) mod events;

@@ -7,6 +7,14 @@
 //!
 //! Nothing is replicated or saved. A restart and a full table both lose counts, so each answer has a [`Coverage`].
 //!
+//! Requests count also if the agent's cache answers them, or if they fail. Reads in transactions, in templates, of
+//! feature flags and from other datacenters count too, but the conditions of writes do not. A template that reads more
+//! than 64 folders or services counts for all that its streams cover.
+//!
+//! An agent counts as missing if it has failed, has left or does not answer within two seconds. It remembers 8,192
+//! pairs of a caller and a service or folder, besides open watches. Beyond that, it forgets those that have been idle
+//! for an hour, then those that came only once, then the oldest.
+//!
 //! # What holds
 //!
 //! If a caller has read a service or a key, the answer about its consumers lists that caller, or names the agent as

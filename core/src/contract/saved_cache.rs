@@ -5,6 +5,10 @@
 //!   later:  Job::SaveCache ──> CacheJob::write, on another thread ──> file ──> ShellInput::CacheSaved
 //! ```
 //!
+//! A new name is saved after a tenth of a second, and changed instances after five seconds. For a file of 4 MiB, these
+//! times grow to one second and 25 seconds. The agent also saves the file when it is cut off and when it stops. If it
+//! cannot write the file, the diagnosis reports `cache_unsaved`.
+//!
 //! # What holds
 //!
 //! * The file has the digests of tokens, and never their secrets.

@@ -7,6 +7,11 @@
 //! let a write through only if a network or a frozen agent has delayed it.
 //!
 //! Writes that are not delayed cost nothing. The first delayed one makes the leader read the end of its log.
+//!
+//! For a transaction or a deleted prefix, one common key is enough to overtake an abandoned write. The later write
+//! counts also if its condition fails, but no attempt of another session stops the release of a lock. An abandoned
+//! write is dropped too if the leader cannot tell whether a later one exists, or if the writes without a client take a
+//! quarter of their agent's memory budget.
 
 mod objects;
 

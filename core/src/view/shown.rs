@@ -1,4 +1,12 @@
 //! The local views of a client agent, as other threads read them.
+//!
+//! While the agent is cut off, DNS and `?passing` omit machines that gossip reports as failed. An agent that hears no
+//! other member ignores such failures, because it may have lost the network itself. A machine that the servers have
+//! recorded as failed stays failed, even if it returns.
+//!
+//! The limit on the number of entries is lower if `limits.views_max_size` is below 32 MiB. A name may have 512 bytes.
+//! When the memory or the number is used up, the agent drops entries that were not used for two minutes.
+//! The entry for `?keys&separator=/` holds only the listed names, so it also suits a folder with millions of keys below it.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};

@@ -8,6 +8,8 @@
 //! A look-up that would need one of them fails with a [`Gap`]. It never returns a wrong or partial answer.
 //!
 //! `read.rs` has the look-ups, `place.rs` what a wrong clock means for them, and `size.rs` what the [quota](crate::quota) needs.
+//!
+//! Changes that the servers make, as at the end of a TTL, have no author.
 
 mod adopt;
 mod place;

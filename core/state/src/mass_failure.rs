@@ -3,6 +3,8 @@
 //! The cause is then often the check or the network, and not the service. The table follows the catalog, so a
 //! mass failure begins in the same log entry as the failure that completes it. It ends when enough instances
 //! have recovered, or after [`Settings::duration`]. The checks keep their true status.
+//!
+//! A change of the settings takes effect when all voters that run have it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

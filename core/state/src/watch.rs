@@ -3,6 +3,9 @@
 //! A query waits for its [`Topic`]s. Log entries yield [`ChangedTopic`]es, and each wakes exactly the queries
 //! whose answer it may have changed. Waking a query removes it. The caller evaluates it again, and
 //! answers it or parks it once more.
+//!
+//! During steady writes, a server paces the watchers of unused prefixes and of `/v1/catalog/services`, so that they do
+//! not slow down the writers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

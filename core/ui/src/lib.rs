@@ -11,6 +11,10 @@
 //! time nor on the user, so that the server renders a page once for all users with equal permissions.
 //! [`user`] adds the name of the token afterwards. `assets/ui.js` shows ages, and keeps the page up to date.
 //!
+//! Red marks what needs a person now. A failing service marks only that service, and not its node. A new check can be
+//! grey, "starting", until its first result, although the API calls it critical. A halted rollout has a note on each
+//! page.
+//!
 //! # Where to start reading
 //!
 //! [`page::Services`] is a typical page. [`Frame`] is the part around each page, and `component.rs` has

@@ -14,6 +14,11 @@
 //! whose instances hang would wait for ten seconds.
 //!
 //! gRPC rejects a whole update for one duplicate address or locality, or for a gap in the priorities. This module makes none.
+//!
+//! `tribune xds status` lists the cluster of a split as `web#split=…`, and a retry after an error of the program stays
+//! in that split. If all instances of a split in the caller's zone crash, gRPC turns to its instances in other zones
+//! before any check notices. The other splits then weigh a 2,000th of those instances. So if only a tenth of that
+//! weight has survived, 0.5 % of the split's calls go to other splits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,4 +1,10 @@
 //! The configurations that lead a gRPC program or an Envoy to its agent.
+//!
+//! Envoy's clusters have no limit on connections or requests. They eject an instance for 30 seconds after two failed
+//! connections or timeouts in a row, which makes Envoy turn to other zones and failover targets. Otherwise they have
+//! Envoy's defaults. If the agent is down, Envoy starts without endpoints after 15 seconds.
+//!
+//! If the agent's machine has vanished, Envoy connects again after 20 seconds, and gRPC after five minutes.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,8 @@
 //! The timeouts and retries of calls. With xDS, gRPC ignores the program's own service config, and takes both from the
 //! routes in its listener (gRFC A31 and A44).
+//!
+//! A deadline of the call itself still applies if it is shorter than the timeout. A `num_retries` of 0 counts as 1. The
+//! number of open calls has no limit.
 
 use serde_json::Value;
 use tribune_base::json::{self, items};

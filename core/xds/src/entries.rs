@@ -1,4 +1,7 @@
 //! The configuration entries that direct calls, and the parts of them that xDS clients do not get.
+//!
+//! Clients do not get `connect_timeout`, `load_balancer`, headers, peers, namespaces, and routes to other services or
+//! subsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! ```text
 //!   web    v2.web    web.service.dc2    v2.web.service.dc2.consul    web.service.grpc.port    grpc.port.web
 //! ```
+//!
+//! A number after a colon is ignored.
 
 use tribune_api::balance::TagAndPort;
 use tribune_api::dns::Config;

@@ -6,6 +6,8 @@
 //!
 //! The servers do not check whether entries fit together. A target that cannot be resolved is left out, and is named
 //! among the problems.
+//!
+//! If that leaves nothing, the default subset gets the calls, or else all instances of the service do.
 
 use std::collections::BTreeSet;
 

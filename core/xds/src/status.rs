@@ -1,4 +1,7 @@
 //! The answers of `/v1/agent/xds`.
+//!
+//! They have the names of the services that the token may read. A name is `waiting` while its current endpoints are
+//! unknown, and `sent` until the client has `accepted` or `rejected` them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,7 @@
 //! Alias checks of other nodes. They read the catalog like a client with the token of the check.
+//!
+//! With access control, an alias that was registered through the API does not show the output of a target on the same
+//! node.
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

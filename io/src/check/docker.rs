@@ -1,4 +1,6 @@
 //! Docker checks, which run a program in a container.
+//!
+//! After a timeout, a Docker check stays critical until its program has ended.
 
 use http::Method;
 use http_body_util::BodyExt as _;

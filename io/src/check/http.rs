@@ -1,4 +1,6 @@
 //! HTTP checks, which send a request and judge the status of the response.
+//!
+//! A check fails if the server offers only TLS before 1.2, CBC ciphers, RSA key exchange, or a P-521 key with TLS 1.2.
 
 use tribune_base::time::Duration;
 use tribune_local::{CheckOutcome, CheckSpec};

@@ -1,4 +1,7 @@
 //! UDP checks, for services that need not respond.
+//!
+//! A check is critical if its name has no address within the timeout. After a refusal, it tries the first address of
+//! the other family, so `localhost` reaches both IPv4 and IPv6.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
 //! The two ways to follow data: a blocking query, and a stream of changes. Both return each failure, and the next call
 //! connects again after a [pause](Retry).
+//!
+//! A command therefore goes on after a restart of its agent, or a restore.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Tells a list that is empty from one that the token may not see. The API answers both with success.
+//!
+//! Without a token, agents do not say whether they have omitted anything. So only an empty list gets a hint, and an
+//! export needs `-partial` if access control denies by default.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Programs that users name: the handlers of watches, and the commands of `lock`, `elect` and `exec`.
+//!
+//! A program inherits `CONSUL_HTTP_TOKEN` like any other variable. Only `template` also passes on a token from its
+//! options or settings.
 
 use std::env;
 use std::io::{self, ErrorKind};

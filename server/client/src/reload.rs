@@ -1,4 +1,7 @@
 //! Tokens and certificates whose files may be replaced while a command runs.
+//!
+//! `template`, `env`, `lock`, `elect`, `watch`, `snapshot agent`, `import -follow` and `sync` all read these files
+//! again.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

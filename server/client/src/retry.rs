@@ -1,4 +1,6 @@
 //! When a failed request is repeated.
+//!
+//! The pause grows, and is at least as long as the answer's `Retry-After`.
 
 use std::time::Duration;
 

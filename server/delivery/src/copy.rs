@@ -1,4 +1,7 @@
 //! The last good copy: the data of the last delivery that has succeeded, for a start while the cluster is down.
+//!
+//! If all keys are deleted, the previous copy is kept as `*.json.bak`. Nothing reads that file, and the next such loss
+//! replaces it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};

@@ -11,6 +11,18 @@
 //! | a subject fails otherwise | `Unverified`, unless another one causes a rollback meanwhile |
 //!
 //! The caller makes a rollback depend on the indexes of all keys of the directory.
+//!
+//! A subject also fails if its instances do not last, and none has taken the change or been replaced for the first time
+//! within `-timeout`. It does not matter what ends them, so a liveness probe that sends SIGTERM counts too.
+//!
+//! An instance of a service has failed on the earlier keys if it has turned unhealthy since the directory's keys were
+//! last written, unless it was registered after them. With `-instances`, all these count if fewer instances are
+//! healthy, and none otherwise. One that crashes again and again has failed until it has lasted, by the clock of the
+//! command's machine. A check's status counts from its last change in the catalog, and a new output is such a change.
+//!
+//! A run with changes does not wait for instances that are unhealthy already. A run without changes does not watch
+//! those that have lasted already. If as many as `-instances` run, it also ignores unhealthy instances that were
+//! registered after the keys, and older ones if each has a healthy successor.
 
 mod group;
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! Reads the reports of an application, and compares them with the keys.
+//!
+//! Of two instances with the same `-report-id`, only the first is counted, and the other logs that. An instance that
+//! has exited with a failure stays listed for 15 minutes, or until its keys change. If it has crashed without a change
+//! of its keys, it is hidden while another instance runs with the same keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! Remembers across restarts that a file has changed, and that its command has not yet succeeded.
+//!
+//! The record is an empty file `.tribune-*.owed` beside the destination.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -1,4 +1,6 @@
 //! What differs between Linux and macOS. See [`tribune_io::platform`].
+//!
+//! On macOS with `ca_cert_bytes`, a new client certificate needs a reload.
 
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};

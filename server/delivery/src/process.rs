@@ -1,4 +1,6 @@
 //! A delivery as a process: its start, its reloads and its exit code.
+//!
+//! A reload restarts the program only if its files or settings have changed.
 
 use std::future::pending;
 use std::io;

@@ -1,4 +1,6 @@
 //! Who runs which version: each instance holds a key with its report, and a session deletes that key.
+//!
+//! The report of a killed instance expires after 15 seconds, and the leader may take two more to delete it.
 
 use std::time::Duration;
 

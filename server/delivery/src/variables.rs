@@ -1,4 +1,10 @@
 //! Turns the keys under some prefixes, and services, into the variables of a program.
+//!
+//! The variables of a service come from its last instance that is not critical, if there is one. They keep that
+//! instance while it is usable, or no other one is.
+//!
+//! A change is refused if two keys of one prefix get the same name, such as `a-b` and `a_b` with `-sanitize`. So are a
+//! NUL byte, `=` in a name, a variable above 128 KiB, and more than 1 MiB in all.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

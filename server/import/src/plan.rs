@@ -1,4 +1,6 @@
 //! Decides what to write. All rules that protect the target's own data are here.
+//!
+//! If the source shows no keys or no nodes at all, their copies are deleted only with `-overwrite`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -2,6 +2,10 @@
 //!
 //! All copies then become *stranded* in the journal. Each stays so until the source shows its original again, so
 //! neither new data nor a restart of the import lets the deletions through.
+//!
+//! The source looks rebuilt if all servers of Consul have new node ids, or etcd's revision has gone back. It also does
+//! if everything that was imported earlier, at least two objects, is gone, unless Consul still has one of its old
+//! servers and the index of its keys has not gone back.
 
 use std::collections::BTreeSet;
 

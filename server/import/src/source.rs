@@ -1,4 +1,6 @@
 //! The systems that data comes from, and the names that their keys get.
+//!
+//! If one of the listed servers of etcd or ZooKeeper fails, the import uses the next one.
 
 use std::collections::BTreeMap;
 use std::{fs, io};

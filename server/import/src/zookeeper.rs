@@ -1,5 +1,9 @@
 //! Reads a tree of ZooKeeper with its client protocol. Numbers are big-endian, and frames, texts and lists begin
 //! with their length.
+//!
+//! With a root in the connection string, as in `a:2181,b:2181/app`, only the tree below it is copied, and `/app/colour`
+//! counts as `/colour`. ZooKeeper shows nodes with a TTL and containers to clients as ordinary nodes. A node that the
+//! token may not read is reported as failed, and earlier copies of it and of the tree below it stay.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! `tribune check`: programs for script checks, with the exit codes of Nagios plugins.
+//!
+//! The cache of ZFS counts as available, except for its minimum. If a figure cannot be measured, the check is critical
+//! and says why.
 
 use std::path::PathBuf;
 

@@ -2,6 +2,9 @@
 //!
 //! The scripts ask the binary for suggestions, so they fit every release. The generators for clap are of no
 //! use here, because they write flags with two dashes.
+//!
+//! Tab completes commands, options, keys, services, nodes and datacenters. The options that the user has typed and the
+//! exported variables choose the agent and the token.
 
 mod names;
 

@@ -1,4 +1,6 @@
 //! `tribune exec`. [`crate::remote_exec`] has the protocol.
+//!
+//! `consul exec` works with Tribune's agents too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

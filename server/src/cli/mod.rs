@@ -1,4 +1,7 @@
 //! The command line. Each command has a file; this one dispatches to them.
+//!
+//! Commands for one agent, such as `leave`, `reload`, `members` and `services register`, refuse any `-datacenter` but
+//! the agent's own.
 
 mod acl;
 mod action;

@@ -9,6 +9,9 @@
 //! 5. Zones are ignored if they would send more of that caller's calls to failed instances.
 //!
 //! Failover prefers each target with a healthy instance to those that have only kept ones.
+//!
+//! If no target has a healthy instance, the first one that keeps some gets the calls. In a split, a service that fails
+//! open keeps its share of the calls.
 
 use tribune_base::bug;
 use tribune_state::catalog::Condition;

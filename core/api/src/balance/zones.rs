@@ -4,6 +4,9 @@
 //! many calls. A zone keeps its calls until its instances would get more than [`OVERLOAD_MAX`] times the mean load. The rest
 //! goes to the zones with spare capacity, first to those in the same region. Without any agreement between the callers, no
 //! instance then gets more than that factor.
+//!
+//! For example, one of three zones with 100 instances each keeps all its calls with 63 healthy instances, and 47 % with
+//! 25.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! Which instances of a service DNS returns, and why it omits the others. It asks the code that selects them for answers.
+//!
+//! One response may have only some of these instances, because its size is limited. Without a leader, the explanation
+//! is of the last state of a server. The DNS of a client agent can then differ, because it applies what the agent has
+//! seen since.
 
 use std::collections::BTreeMap;
 

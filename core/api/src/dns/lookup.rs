@@ -1,4 +1,7 @@
 //! The instances for an answer, as the [selection](crate::balance) gives them.
+//!
+//! The order of the records follows the weights, and a weight of 0 puts a record last. The same holds for a prepared
+//! query without `Near`, also after its failover.
 
 use tribune_base::rng::Rng;
 use tribune_state::mesh::Route;

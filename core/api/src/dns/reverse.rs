@@ -1,4 +1,6 @@
 //! Reverse names of addresses: `4.3.2.1.in-addr.arpa`, and 32 hexadecimal digits in `ip6.arpa`.
+//!
+//! A name without a node or a service gets the answer of the `recursors`, or NXDOMAIN without them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

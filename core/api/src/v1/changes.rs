@@ -27,6 +27,9 @@
 //!
 //! Changes have rows that were deleted or overwritten since. So the same also happens instead of a change that is older
 //! than a few minutes, or than the permissions of the client.
+//!
+//! With a filter, tags, `node-meta` or `passing`, a hidden change ends no wait, so the comment `: filtered` can be
+//! missing.
 
 use std::slice;
 

@@ -8,6 +8,8 @@
 //! The results are those of flagd's test bed 3.9.0, except for its deprecated cases, rules that its schema rejects, a
 //! `targetingKey` that is no string, and the last bit of three extreme floats. The reason `DEFAULT` is flagd's, and not
 //! in OFREP 0.3.0.
+//!
+//! Rate limits and `allow_write_http_from` count an evaluation as a read.
 
 mod check;
 pub(crate) mod edit;

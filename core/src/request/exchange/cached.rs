@@ -1,4 +1,9 @@
 //! The part of an [`Exchange`] that uses the [stored answers](crate::fallback) for `?cached`, and keeps them right.
+//!
+//! The stored answers take up to 32 MiB, and blocking queries do not use them. After an outage, such an answer can
+//! appear for one more second, except for a key. With access control, only client agents use them. An agent drops the
+//! answers for a token when that token expires, is deleted or gets other permissions. With `acl.down_policy = "deny"`,
+//! it returns none while the servers fail.
 
 use tribune_api::cached::{Key, Retraction};
 use tribune_api::error::{Error, Outcome};

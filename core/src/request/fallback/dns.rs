@@ -1,5 +1,10 @@
 //! The fallback for DNS questions that no view answers: prepared queries, other datacenters, reverse names, and questions
 //! with a token that may not read all rows.
+//!
+//! A last answer shows the instances at the time when a server last answered that question. The agent only removes its
+//! own instances from it when they fail or go, unless the answer has more than 128 of its instances or checks. If no
+//! instance is left, the lookup fails. The agent keeps 4 MiB of answers, and repeats none with
+//! `acl.down_policy = "deny"`.
 
 use std::ops::RangeInclusive;
 

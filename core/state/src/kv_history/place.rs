@@ -3,6 +3,9 @@
 //! Each version also has a [`LeaderTime`], which never runs faster than a right clock. So the *offset* of the wall clock
 //! from it can only rise. A version whose offset is above the present one was written by a clock that was ahead. One
 //! whose offset is below that of an earlier version was written by a clock that was behind.
+//!
+//! Errors of up to a minute pass unnoticed. New versions have the right time as soon as the clock has, which needs
+//! format 5.
 
 use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};

@@ -1,4 +1,7 @@
 //! The size that the history will have after a change of keys.
+//!
+//! A rollback that has no room gets the status 507. Restores and deletions work anyway, and the leader logs a warning
+//! if they remove versions. A deletion removes only versions of the rules that cover its keys.
 
 use bytes::Bytes;
 use tribune_base::time::WallTime;

@@ -316,7 +316,7 @@ fn assert_near(found: &Shares, wanted: &Shares, tolerance: f64) {
 
 const ROUNDING: f64 = 0.001;
 
-/// The figure in docs/details/discovery.md.
+/// The figure in the comment of the module `balance`.
 const OTHER_SPLITS: f64 = 1.0 / 2000.0;
 
 /// Five standard deviations of 150 answers.

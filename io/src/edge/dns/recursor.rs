@@ -3,6 +3,10 @@
 //! The agent caches no responses, but remembers failures for a short time. It sends each question from a new
 //! socket with a random id. It accepts only a response to this socket with the same id and the same question
 //! (RFC 5452).
+//!
+//! The recursors are asked one after the other, and one that has failed ten times in a row is asked last. At most 256
+//! questions are in progress. With several recursors, 4,096 more wait for up to three seconds, and further ones get
+//! SERVFAIL.
 
 use std::collections::VecDeque;
 use std::io;

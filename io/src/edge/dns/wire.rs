@@ -1,4 +1,7 @@
 //! Decodes questions, and encodes answers within the length that the client accepts.
+//!
+//! The scope of an answer that depends on the client subnet (RFC 7871) is that subnet. Other answers have the scope 0,
+//! so resolvers share them among all clients.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

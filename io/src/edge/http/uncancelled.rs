@@ -1,4 +1,8 @@
 //! Keeps a write going after its connection or its stream has ended.
+//!
+//! A client that closes only its sending direction, as `nc -N` does, gets its response. But its write counts as
+//! abandoned, so it fails with 500 if a later one has overtaken it. Its blocking query ends after half a second, and a
+//! slow response comes in several pieces.
 
 use std::pin::Pin;
 use std::sync::Arc;

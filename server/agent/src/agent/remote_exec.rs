@@ -1,4 +1,7 @@
 //! Runs the jobs of `exec`, if `disable_remote_exec` is false. [`crate::remote_exec`] has the protocol.
+//!
+//! An agent runs up to 64 commands at once, and needs its HTTP listener for them. It kills a command whose output it
+//! cannot store.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

@@ -1,5 +1,9 @@
 //! Tells systemd that the agent is ready, and later that it still works. systemd stops a unit that does not report
 //! these in time.
+//!
+//! Under systemd, an agent is ready when it has joined a member in `retry_join`, or one from before its restart. If
+//! none answers, an agent that has been in a cluster is ready after 10 seconds. A server of an existing cluster then
+//! waits up to 30 seconds to catch up with the leader.
 
 use std::env;
 use std::sync::Arc;

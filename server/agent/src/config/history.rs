@@ -1,4 +1,7 @@
 //! Checks the setting `kv_history`.
+//!
+//! A leader adds and widens its blocks at once. It narrows or removes a block only when all voters that run have the
+//! same blocks. Until then, `tribune status` names those that differ.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,4 +1,6 @@
 //! Handlers, which receive the changes of a watch: a program or an HTTP request.
+//!
+//! An agent logs neither the arguments nor the output of a handler, because they may contain secrets.
 
 use std::collections::BTreeMap;
 use std::io;

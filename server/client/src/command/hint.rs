@@ -2,6 +2,9 @@
 //!
 //! The texts of errors are the original's, because scripts compare them. So each request of a command reports here, and
 //! the hint follows the command's own output.
+//!
+//! A command that succeeds without an effect, such as the deletion of a key that does not exist, warns on standard
+//! error. It spends at most 0.8s on reads for warnings and hints, and omits those that get no answer in that time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -4,6 +4,10 @@
 //!  Running ──► Settling ──► Stopping ──► Killed ──► Ended
 //!     └────── on_stop ─────────┘
 //! ```
+//!
+//! HAProxy drops signals while it starts or reloads. So for a program with a reload signal, signals are held back
+//! during that time: for at least a second, and at most 30. A reload signal waits until a script has started a process
+//! that handles it. If bash has a trap for `EXIT`, the signal waits only five seconds.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! The signals that a supervisor receives.
+//!
+//! While no program runs, HUP and QUIT end `lock`, `elect` and `watch`.
 
 use std::future::poll_fn;
 use std::io;

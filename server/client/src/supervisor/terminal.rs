@@ -1,4 +1,7 @@
 //! Lends the terminal to a program, as a shell does. Only the group in its foreground may read it.
+//!
+//! Ctrl-C ends `env` and `template` with the exit code 12, after which a loop in bash goes on.
+//! Ctrl-Z does not suspend a program under a lock.
 
 use std::fs::File;
 use std::future::pending;

@@ -1,4 +1,9 @@
 //! Counts the instances of one application or service that last on the keys.
+//!
+//! An instance that is told to stop counts as scaled in if no successor appears within `-grace`. If fewer than
+//! `-instances` are left, the change is rolled back. The successor of an instance that has not lasted yet must last
+//! itself. Without `-instances`, a name that has no instances only gives a warning, if an instance of another name
+//! reads the changes. With it, each name needs that many healthy instances, also one that reads no changed key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Decides when instances that report to be well have also shown that they live.
+//!
+//! A new leader restarts only the final wait for the reports to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

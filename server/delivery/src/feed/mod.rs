@@ -2,6 +2,11 @@
 //!
 //! Streams of changes only tell what to read again. So there is one way in which data arrive, changes that follow
 //! each other quickly cause one read, and an error of access is found by a request, where a stream would hide it.
+//!
+//! If the token may not read the whole folder that contains a template's keys, constant writes to them can delay the
+//! file. A change of the token's permissions shows within a minute.
+//!
+//! Against Consul, changes take up to five seconds to arrive.
 
 mod plan;
 pub(crate) mod read;

@@ -1,4 +1,7 @@
 //! Tells deleted keys and instances from those that a rebuilt cluster does not have yet.
+//!
+//! The last values stay until the cluster has restored a backup or has data there. Servers of 0.4.0 and of Consul do
+//! not show that they were rebuilt.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The block `exec`: a command, and its variables.
+//!
+//! Several words run without a shell, so a word such as `&&` is refused.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! The block `template`: a file that is delivered.
+//!
+//! A template with `wait = "0s"` or `wait { enabled = false }` is exempt from the general `wait`. With
+//! `wait = "0s:5s"`, or a block without `min`, the general one applies, as in consul-template. A template's command
+//! gets no standard input, and does not run if its `exec` has `enabled = false`. A template's byte order mark is
+//! dropped, and UTF-16 with such a mark becomes UTF-8. `perms = 400` is refused, because that decimal number means
+//! 0620.
 
 use std::fs;
 use std::path::{Path, PathBuf};

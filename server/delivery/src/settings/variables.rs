@@ -1,4 +1,7 @@
 //! The blocks `prefix` and `service`: the variables that are delivered.
+//!
+//! Unlike in envconsul, names with `no_prefix = false` begin with the expanded path, and not with the text of its
+//! template. If two blocks have the same path or query, both set variables, where envconsul uses only the last block.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! The rows of a catalog, and the marks that tell copies from originals.
+//!
+//! The notes of a copied check begin with `[tribune-copy]`, and `serfHealth` is named `serfHealth-copy`. Copies lack
+//! `Connect.Native`, and have only the first 64 KiB of a check's output and notes. Consul 1.8 also drops the tagged
+//! addresses of a copied service. A service with 64 pairs of metadata has no room for the mark, and `-status` names its
+//! node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,6 @@
 //! Reads the catalog of a side, and follows its changes.
+//!
+//! Each change in Consul makes the bridge read Consul's whole catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 

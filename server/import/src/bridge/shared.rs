@@ -1,4 +1,8 @@
 //! External nodes that are real on both sides, as after an import. The bridge changes none of their real rows.
+//!
+//! If one side gets a new service, the bridge copies it to the other side. If a check fails in Consul, it adds the
+//! failing check `ID:tribune-copy` in Tribune, until both sides agree. If one side deletes the node, or a service that
+//! both sides have, the bridge neither brings it back nor deletes it on the other side.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
 //! A directory with one file for each key.
+//!
+//! The files of version control, CI, editors and file managers are skipped. `*.orig`, `*.bak` and `*.rej` are skipped
+//! with a warning. A committed file does not count as ignored, if `git` is installed. An empty directory is refused,
+//! and so are a submodule that is not checked out and a link that leads out of the directory. A directory may have 256
+//! MiB and 200,000 entries.
 
 mod git;
 

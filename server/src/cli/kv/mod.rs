@@ -1,4 +1,8 @@
 //! `tribune kv`: keys and values.
+//!
+//! Most clients read `app/tmp/../db` as `app/db`. So `kv put` and the web interface refuse a new key with a segment `.`
+//! or `..`. If an import or a transaction has made such a key, the commands read, change and delete it by its exact
+//! name.
 
 mod apply;
 pub(super) mod change;

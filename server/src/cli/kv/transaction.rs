@@ -1,4 +1,6 @@
 //! Writes the changes of a folder, each with check-and-set.
+//!
+//! Each change needs about 70 bytes of a transaction, besides its key and its value in base64.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

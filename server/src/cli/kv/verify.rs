@@ -1,4 +1,8 @@
 //! Reads reports, health and the folder after `tribune kv apply` has written. [`Deployment`] decides.
+//!
+//! The command writes even if no instance runs, so that a correction can be deployed. It refuses if instances run but
+//! read none of its keys, because then `-prefix` is wrong. It also rolls back if a key outside the directory causes the
+//! failure, because it cannot tell the cause. With `-prune`, a new key in the folder counts as another writer's change.
 
 mod copies;
 mod observer;

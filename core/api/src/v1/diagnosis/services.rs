@@ -7,6 +7,13 @@
 //!
 //! Each server has its own watch, so an election loses nothing. These are faults of applications, and the cluster works. So
 //! the findings are notices, which fail neither `diagnose` nor a readiness probe.
+//!
+//! A service that has had a healthy instance is reported after 10 seconds, and one with only new instances after a
+//! minute. One that has lost all its instances is reported after a minute, and only while clients look it up by its
+//! name, over DNS or HTTP. Blocking queries, templates, xDS and prepared queries do not count as such lookups, because
+//! they also follow services that are meant to be absent. The finding ends within five seconds after an instance
+//! passes, or half a minute after the last one is removed. It names the service only to a token that may read it, but
+//! its metric always has the name.
 
 mod cause;
 #[cfg(test)]

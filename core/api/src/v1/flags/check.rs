@@ -1,4 +1,6 @@
 //! Finds the mistakes in a rule that show without a context. The shapes are those of flagd's schema.
+//!
+//! A rule that the schema rejects, such as a weight of 99.5, fails for all users with `PARSE_ERROR`.
 
 use serde_json::Value;
 

@@ -1,4 +1,8 @@
 //! The changes of a flag that the web interface offers.
+//!
+//! "Turn off" keeps a flag's rule inside of `{"if": [true, "off", RULE]}`. A flag that was copied or recovered while it
+//! was off does not count as edited. If the whole rule is one percentage, setting it to 0 or 100 changes the
+//! `defaultVariant` too.
 
 use serde_json::{Value, json};
 use tribune_ui::page::KillSwitch;

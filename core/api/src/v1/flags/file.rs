@@ -1,4 +1,8 @@
 //! Converts between flagd's files and the values of keys, for `tribune flags`.
+//!
+//! Flags with percentages, `cat` or `substr` get `"hash": "text"`, so that users keep their variants. Each flag gets a
+//! copy of the rules that `$ref` names. The import refuses a key with a slash, a repeated key, and variants of
+//! different types. An export names the flags whose users would get other variants from flagd.
 
 use std::collections::BTreeMap;
 use std::mem;

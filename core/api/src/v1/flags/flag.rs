@@ -1,4 +1,6 @@
 //! A flag: a constant, or variants in the format of flagd.
+//!
+//! A value that is not JSON is a string, unless it begins with `{` or resembles a flag with `variants`.
 
 use serde_json::{Map, Value};
 

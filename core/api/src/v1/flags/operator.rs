@@ -1,4 +1,6 @@
 //! The operators of rules: those of `JsonLogic` without its loops, and the four that flagd adds.
+//!
+//! `var` cannot read the characters of a string or a `length`.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

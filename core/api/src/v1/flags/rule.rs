@@ -3,6 +3,9 @@
 //! An object with one field applies the operator with that name to the field's values. No operator repeats a part of
 //! the rule, so each part is evaluated at most once. The work of an operator is proportional to the size of its
 //! arguments, which is counted in steps.
+//!
+//! A rule takes 16 steps for each value that it reads or makes, and 1 for each byte of text. A set takes those of its
+//! rules, 200 for each flag, and 1 for each byte of its key and value.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,9 @@
 //! `fractional`: divides users between variants by a hash.
 //!
 //! The hash is `MurmurHash3` of the subject. Any change of it moves users to other variants.
+//!
+//! Without the attribute that the first argument names, the result is null, but the hash `text` first tries the
+//! `targetingKey`.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,7 @@
 //! From the bytes of a key or a request to JSON, within the limits on length and depth.
+//!
+//! A flag and a request may each have 64 levels of JSON. A fraction with more than 15 digits can be rounded in its last
+//! bit, and so select another variant than in flagd.
 
 use serde_json::{Map, Value};
 

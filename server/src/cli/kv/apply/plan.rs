@@ -1,4 +1,9 @@
 //! What has to change so that a folder equals a directory.
+//!
+//! `-prune` is refused if the token hides some keys of the folder. It spares and names the keys that an excluded file
+//! may have, and without `-expand` those that cannot be files. It refuses to delete the keys of an empty file or
+//! folder, unless `-max-deletes` sets a limit. Each key keeps its number `Flags`. A feature flag no longer counts as
+//! edited once a deployment finds it equal to its file. `tribune flags import` has the same rules for edited flags.
 
 use std::collections::BTreeMap;
 

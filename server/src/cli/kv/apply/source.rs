@@ -1,4 +1,7 @@
 //! The keys that a directory stands for.
+//!
+//! `-normalize` also converts UTF-16 that has a byte order mark. Without that option, the command warns of what it
+//! would change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

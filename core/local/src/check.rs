@@ -1,4 +1,6 @@
 //! A health check: when it runs, how its results change the status, and when the catalog gets them.
+//!
+//! A second registration keeps the status, but restarts the TTL and the timer for deregistration.
 
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};

@@ -4,6 +4,8 @@
 //! write is conditional: a late result never restores or overwrites what a client has changed.
 //!
 //! A new leader reads the definitions of all nodes. From then on, it reads only the nodes in the catalog's change log.
+//!
+//! At most 256 checks run at once. Without a leader, the last results stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! What a client agent knows about tokens. It needs their rules for the endpoints that it answers itself, and to learn
 //! when it must no longer repeat their earlier answers. `watch` keeps that knowledge current.
+//!
+//! These endpoints wait for the servers for two seconds, or for 0.2 seconds once all of them have failed.
 
 mod watch;
 

@@ -2,6 +2,9 @@
 //!
 //! Images carry labels and variables too. So none runs a command or chooses the host that a check calls, and
 //! no variable becomes metadata.
+//!
+//! `SERVICE_NAME=dns` names the services of both protocols of a port `dns-53`. A UDP port gets no check if its TCP port is
+//! unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,4 +1,6 @@
 //! One container: its last inspection, the signals that it has got since, and what both mean for its services.
+//!
+//! The signals are not saved, so an agent that restarts forgets that a container was told to stop.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The start of an agent, which reads registrations from files and the configuration.
+//!
+//! The checks begin at a rate of 100 in a second. A TTL check whose report has expired gets the status of its definition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

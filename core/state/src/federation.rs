@@ -336,6 +336,12 @@ impl Federation {
         self.lost_of(name).next().is_some()
     }
 
+    /// Whether this row would undo a lost change: its deletion, or a change that is newer than the primary's last one.
+    pub fn undoes_lost(&self, name: &Name) -> bool {
+        let number = self.version(name).map_or(0, |it| it.number);
+        self.lost_of(name).any(|(_, it)| it.content.is_none() || number <= it.fork)
+    }
+
     fn lost_of(&self, name: &Name) -> impl Iterator<Item = (&LostId, &Arc<Lost>)> {
         let id = |index| LostId { name: name.clone(), index: Index(index) };
         self.lost.range(id(0)..=id(u64::MAX))

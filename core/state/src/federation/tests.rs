@@ -207,6 +207,23 @@ fn each_datacenter_beyond_the_fork_lists_what_a_forced_promotion_has_lost() {
 }
 
 #[test]
+fn a_row_undoes_a_lost_deletion_always_and_a_lost_change_until_the_primary_changes_it() {
+    let [mut one, mut two, _] = federation();
+    one.revoke(10).unwrap();
+    one.set("g/a", "lost").unwrap();
+    two.take_over(2).unwrap();
+    one.copy(&two);
+    let undone = |it: &Datacenter| {
+        Vec::from_iter(it.record().lost().map(|(id, _)| it.record().undoes_lost(&id.name)))
+    };
+    assert_eq!(undone(&one), [true, true]);
+    two.set("g/a", "later").unwrap();
+    one.copy(&two);
+    assert_eq!(one.lost(), ["-10", "+g/a=lost"]);
+    assert_eq!(undone(&one), [true, false]);
+}
+
+#[test]
 fn a_promotion_without_an_earlier_record_lists_the_same() {
     let [mut one, mut two, mut three, mut behind] = [1, 2, 3, 4].map(Datacenter::new);
     assert!(two.take_over(2).unwrap_err().text.contains("has never copied"));

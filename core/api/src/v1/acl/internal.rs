@@ -157,7 +157,7 @@ impl Changes {
         let global = || cx.snapshot.acl_rows().filter(|it| is_copied(it) || bug!(A10));
         // The caller has no record, so it could not list a revocation that such a row would undo.
         let is_lost =
-            |it: &Row| state.federation().is_some_and(|own| own.has_lost(&Name::Acl(it.key())));
+            |it: &Row| state.federation().is_some_and(|own| own.undoes_lost(&Name::Acl(it.key())));
         let written = global()
             .filter(|it| after < it.modify && !is_lost(it))
             .map(Row::without_sealed)

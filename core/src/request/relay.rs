@@ -18,7 +18,7 @@ pub fn is_relayed(
     // With this setting, the agent renders plain lookups itself.
     let is_lookup =
         route.cached.is_some() && method == Method::Get && context.discovery_max_stale.is_zero();
-    (route.cost != Cost::Rows || route.kind == Kind::Registrations || is_lookup)
+    (route.cost != Cost::Rows || route.kind == Kind::AgentState || is_lookup)
         && body_len.is_some_and(|it| it <= CONNECTION_LEN as u64)
         && query.len() <= QUERY_LEN_MAX
         && query_pairs(query).all(|(name, _)| PARAMETERS.contains(&name))
@@ -71,6 +71,7 @@ fn a_request_is_relayed_unless_the_agent_may_render_parse_or_wait() {
         (Method::Get, "/v1/agent/services", Some(0), true),
         (Method::Get, "/v1/agent/services?filter=a", Some(0), false),
         (Method::Get, "/v1/agent/service/web?hash=a", Some(0), false),
+        (Method::Get, "/v1/agent/metrics", Some(0), true),
         (Method::Get, "/v1/operator/diagnose", Some(0), false),
         (Method::Get, "/ui/services", Some(0), false),
     ];

@@ -35,8 +35,8 @@ pub enum Kind {
     General,
     /// A key, which may also be a lock.
     Key,
-    /// Services or checks of this agent, which its own thread renders.
-    Registrations,
+    /// The services, checks or numbers of this agent, which its own thread collects.
+    AgentState,
     /// A backup, or a piece of a list that a server [holds](crate::held).
     Backup,
     /// The evaluation of feature flags. It is a read, although its method is `POST`.

@@ -42,7 +42,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/self", |ask| {
         plan(AgentCall::Itself { pretty: ask.pretty(), runtime: Runtime::default() })
     })
-    .with(ESSENTIAL),
+    .with(NUMBERS),
     Get.at("/v1/agent/host", |ask| plan(AgentCall::Host { pretty: ask.pretty() })),
     Get.at("/v1/agent/version", |ask| plan(AgentCall::Version { pretty: ask.pretty() })),
     Get.at("/v1/agent/members", |ask| {
@@ -53,13 +53,13 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/services", |ask| {
         plan(AgentCall::Services { filter: ask.filter(Rows::AgentServices)?, pretty: ask.pretty() })
     })
-    .with(REGISTRATIONS),
+    .with(STATE),
     Get.at("/v1/agent/service/", |ask| {
         let (id, pretty, (_, wait)) = (ask.rest_text(), ask.pretty(), ask.waiting()?);
         let seen = ask.filled("hash").map(ToOwned::to_owned);
         plan(AgentCall::Service(ServiceRead { id, pretty, seen, wait }))
     })
-    .with(REGISTRATIONS),
+    .with(STATE),
     Put.at("/v1/agent/service/register", register_service).with(CHANGE),
     Put.at("/v1/agent/service/deregister/", |ask| {
         let id = ask.name("ServiceID missing")?;
@@ -75,12 +75,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         let id = ask.name("Bad request: Missing serviceID")?;
         plan(AgentCall::HealthById { id, text: wants_text(ask), pretty: ask.pretty() })
     })
-    .with(REGISTRATIONS),
+    .with(STATE),
     Get.at("/v1/agent/health/service/name/", |ask| {
         let name = ask.name("Bad request: Missing service Name")?;
         plan(AgentCall::HealthByName { name, text: wants_text(ask), pretty: ask.pretty() })
     })
-    .with(REGISTRATIONS.counted_for(traffic::of_service)),
+    .with(STATE.counted_for(traffic::of_service)),
     Put.at("/v1/agent/maintenance", |ask| {
         let (enable, reason) = maintenance(ask)?;
         Ok(at_agent(ask, Plan::Agent(AgentCall::Maintenance { enable, reason })))
@@ -88,7 +88,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Get.at("/v1/agent/checks", |ask| {
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
     })
-    .with(REGISTRATIONS),
+    .with(STATE),
     Get.at("/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
     Get.at("/v1/agent/xds/listeners", |ask| {
         plan(AgentCall::Xds { list: XdsList::Listeners, pretty: ask.pretty() })
@@ -111,7 +111,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Put.at("/v1/agent/check/fail/", |ask| report(ask, Status::Critical)).with(CHANGE),
     Put.at("/v1/agent/check/update/", update_check)
         .with(Properties { body: BodyFormat::CheckOutput, ..CHANGE }),
-    Get.at("/v1/agent/metrics", metrics::metrics).with(ESSENTIAL),
+    Get.at("/v1/agent/metrics", metrics::metrics).with(NUMBERS),
     Get.at("/v1/agent/metrics/stream", metrics::stream)
         .with(Properties { always_blocks: true, ..ESSENTIAL }),
     Get.at("/v1/agent/top", traffic::plan_agent).with(ESSENTIAL),
@@ -136,7 +136,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 pub(crate) const DEFAULT: Properties =
     Properties { priority: Priority::ExemptFromServerRate, ..Properties::DEFAULT };
 const CHANGE: Properties = Properties { cost: Cost::Body, ..DEFAULT };
-const REGISTRATIONS: Properties = Properties { kind: Kind::Registrations, ..DEFAULT };
+const STATE: Properties = Properties { kind: Kind::AgentState, ..DEFAULT };
+const NUMBERS: Properties = Properties { kind: Kind::AgentState, ..ESSENTIAL };
 const ESSENTIAL: Properties = Properties { priority: Priority::Essential, ..DEFAULT };
 
 /// A request about the agent itself, which [`perform`] executes. `pretty`: the client wants

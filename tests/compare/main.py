@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import NamedTuple, NoReturn
 
 from harness.load import build_generator
-from harness.plan import DNSPERF, OLD, SYSTEMS, TRIBUNE, Plan, Program, say
+from harness.plan import DNSPERF, ETCD, OLD, SYSTEMS, TRIBUNE, ZOOKEEPER, Plan, Program, say
 from suites import (
     client,
     fleet,
@@ -21,6 +21,7 @@ from suites import (
     secure,
     side_by_side,
     storm,
+    wide,
     writers,
 )
 
@@ -34,6 +35,7 @@ class Section(NamedTuple):
 
 SECTIONS = {
     "production": Section("The production set-up", ["production"], production.run),
+    "wide": Section("Many operations", ["wide"], wide.run, needs_loadgen=True),
     "side-by-side": Section(
         "Side by side",
         [*side_by_side.RATE_SUITES, *side_by_side.OTHER_SUITES],
@@ -60,7 +62,8 @@ def parse_arguments() -> argparse.Namespace:
         "tests/compare/run", description=__doc__, epilog=f"These name the programs: {variables}."
     )
     add = parser.add_argument
-    add("names", nargs="*", metavar="SUITE[.ROW]", help=f"{', '.join(groups)} (default: all)")
+    names = f"{', '.join(groups)} (default: all). In a row, * stands for any text"
+    add("names", nargs="*", metavar="SUITE[.ROW]", help=names)
     add("--systems", default="", help="some of " + ",".join(it.name for it in SYSTEMS))
     add("--rounds", type=int, default=3, help="rounds for each median (default: 3)")
     add("--seconds", type=float, default=2, help="the time for each rate (default: 2)")
@@ -136,7 +139,8 @@ def main() -> None:
     if not arguments.isolated:
         name_programs(plan)
         if any(it.needs_loadgen for it in sections):
-            build_generator()
+            peers = plan.among((ETCD, ZOOKEEPER)) if SECTIONS["side-by-side"] in sections else []
+            build_generator(bool(peers))
         isolate()
     measure(plan, sections)
     if plan.failures:

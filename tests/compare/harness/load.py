@@ -14,14 +14,16 @@ from harness.server import Server
 from harness.turns import Figures
 
 BUILD = TARGET / "loadgen"
+GENERATOR = str(BUILD / "release/loadgen")
 KEYS, SERVICES = 10_000, 100
 
 
-def build_generator() -> None:
+def build_generator(has_peers: bool) -> None:
     manifest = ROOT / "tests/compare/loadgen/Cargo.toml"
     flags = ["--release", "--locked", f"--manifest-path={manifest}", f"--target-dir={BUILD}"]
+    flags += [] if has_peers else ["--no-default-features"]
     if subprocess.call(["cargo", "build", *flags], cwd=ROOT) != 0:
-        sys.exit("The load generator does not build. It needs `protoc`.")
+        sys.exit("The load generator does not build. For etcd and ZooKeeper, it needs `protoc`.")
 
 
 def load(
@@ -44,7 +46,7 @@ def load(
         **settings,
     }
     arguments = (f"{name}={value}" for name, value in job.items())
-    generator = Process(lab, str(BUILD / "release/loadgen"), *arguments)
+    generator = Process(lab, GENERATOR, *arguments)
     generator.wait(meanwhile)
     figures: Figures = json.loads(generator.output())
     return figures

@@ -4,6 +4,7 @@ import os
 import shutil
 import sys
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -20,7 +21,8 @@ class Program:
     @property
     def path(self) -> str:
         """The executable file, or an empty text if there is none."""
-        return shutil.which(os.environ.get(self.variable) or self.default) or ""
+        found = shutil.which(os.environ.get(self.variable) or self.default)
+        return str(Path(found).absolute()) if found else ""
 
 
 TRIBUNE = Program("tribune", "Tribune", "TRIBUNE_BINARY", str(TARGET / "release/tribune"))
@@ -38,7 +40,7 @@ SYSTEMS = (*CATALOGS, ETCD, ZOOKEEPER)
 @dataclass
 class Plan:
     names: set[str]
-    """The selection, each as SUITE or SUITE.ROW."""
+    """The selection, each as SUITE or SUITE.ROW. A row can be a pattern with `*`."""
     systems: list[Program]
     rounds: int
     seconds: float
@@ -49,12 +51,12 @@ class Plan:
         return any(it.partition(".")[0] == suite for it in self.names)
 
     def has_row(self, row: str) -> bool:
-        return row in self.names or row.partition(".")[0] in self.names
+        return row.partition(".")[0] in self.names or any(fnmatchcase(row, it) for it in self.names)
 
     def check_rows(self, suite: str, known: list[str]) -> None:
         """Fails the run if it selects a row that the suite does not have."""
-        for name in sorted(self.names.difference(known)):
-            if name.startswith(f"{suite}."):
+        for name in sorted(self.names):
+            if name.startswith(f"{suite}.") and not any(fnmatchcase(it, name) for it in known):
                 self.fail(f"{name} is none of these rows: {', '.join(known)}")
 
     def among(self, systems: tuple[Program, ...]) -> list[Program]:

@@ -63,7 +63,7 @@ class Process:
                 raise self.error("has not ended")
             meanwhile()
             time.sleep(pause)
-            pause = min(2 * pause, 0.05)
+            pause = min(1.2 * pause, 0.05)
 
     def output(self, statuses: tuple[int, ...] = (0,)) -> str:
         """Waits for the process, which must end with one of the statuses."""

@@ -19,6 +19,14 @@ def tenths(value: float) -> str:
     return f"{value:.1f}" if value < 100 else whole(value)
 
 
+def hundredths(value: float) -> str:
+    return f"{value:.2f}" if value < 10 else tenths(value)
+
+
+def three_digits(value: float) -> str:
+    return f"{value:.3f}" if value < 1 else hundredths(value)
+
+
 def short(value: float) -> str:
     return f"{value:.1f}" if value < 9.95 else whole(value)
 

@@ -34,6 +34,15 @@ class Results:
         rounds = self.rounds[row, system]
         return statistics.median(it[figure] for it in rounds) if rounds else None
 
+    def ratio(self, above: Program, below: Program, row: str, figure: str) -> float | None:
+        """The median of the ratios within each round, or what `median` gives for a missing one."""
+        for system in (above, below):
+            value = self.median(system, row, figure)
+            if value is None or math.isnan(value):
+                return value
+        pairs = zip(self.rounds[row, above], self.rounds[row, below], strict=True)
+        return statistics.median(first[figure] / second[figure] for first, second in pairs)
+
     def update(self, other: "Results") -> None:
         self.rounds |= other.rounds
         self.failed |= other.failed
@@ -53,7 +62,10 @@ class Results:
         self.plan.fail(f"{name} of {system.title}: {error}")
 
 
-def take_turns(plan: Plan, suites: Mapping[str, Suite], systems: list[Program]) -> Results:
+def take_turns(
+    plan: Plan, suites: Mapping[str, Suite], systems: list[Program], calm: float = 0.1
+) -> Results:
+    """Before each turn, the servers must be calm for `calm` seconds."""
     results = Results(plan)
     for name in filter(plan.has_suite, suites):
         say(f"Preparing {name}")
@@ -64,7 +76,7 @@ def take_turns(plan: Plan, suites: Mapping[str, Suite], systems: list[Program]) 
             for row in filter(plan.has_row, rows):
                 for system, measure in rows[row] * plan.rounds:
                     if (row, system) not in results.failed:
-                        wait_for_calm(labs)
+                        wait_for_calm(labs, calm)
                         results.take(system, row, measure)
     return results
 
@@ -83,13 +95,13 @@ def prepare(
     return rows
 
 
-def wait_for_calm(labs: list[Lab]) -> None:
+def wait_for_calm(labs: list[Lab], seconds: float) -> None:
     """Gives the last turn up to five seconds to end its work, such as a snapshot."""
-    for _ in range(50):
+    for _ in range(round(5 / seconds)):
         processes = [it for lab in labs for it in lab.running()]
         before = cpu_ms(processes)
-        time.sleep(0.1)
-        if cpu_ms(processes) - before < 25:
+        time.sleep(seconds)
+        if cpu_ms(processes) - before < 250 * seconds:
             return
     say("The servers use more than a quarter of a core between the turns.")
 

@@ -1,15 +1,16 @@
-"""What applications see in production: a client agent at a follower of three secure servers."""
+"""What applications see in production: a client agent of three secure servers."""
 
 from functools import partial
 
 from harness.agent import Agent
-from harness.cluster import move_to_follower, start_secure, start_secure_consul
+from harness.cluster import keep_at_follower, start_production
 from harness.load import bench
-from harness.plan import CATALOGS, CONSUL, TRIBUNE, Plan, Program
+from harness.plan import CATALOGS, CONSUL, OLD, TRIBUNE, Plan, Program
 from harness.process import Lab, cpu_ms
-from harness.tables import cell, print_table, ranked, whole
+from harness.tables import cell, hundredths, print_table, ranked, whole
 from harness.turns import Figures, Results, Rows, take_turns
 
+PEERS = (OLD, CONSUL)
 # Each row has its label, its workload, and its number of connections.
 ROWS = {
     "lone-read": ("reads, 1 connection", "read", 1),
@@ -21,7 +22,7 @@ ROWS = {
 
 
 def prepare(lab: Lab) -> Rows:
-    servers, client = start_secure_consul(lab) if lab.system == CONSUL else start_secure(lab)
+    servers, client = start_production(lab)
     ask = partial(measure, client, [*servers, client], create_token(client))
     return {name: partial(ask, workload, count) for name, (_, workload, count) in ROWS.items()}
 
@@ -35,7 +36,7 @@ def create_token(agent: Agent) -> str:
 
 
 def measure(client: Agent, agents: list[Agent], token: str, workload: str, count: int) -> Figures:
-    move_to_follower(client)
+    keep_at_follower(client)
     before = cpu_ms(agents)
     figures = bench(client, token, workload, count)
     return figures | {"processor": (cpu_ms(agents) - before) * 1e3 / figures["requests"]}
@@ -44,13 +45,19 @@ def measure(client: Agent, agents: list[Agent], token: str, workload: str, count
 def cells(results: Results, systems: list[Program], row: str) -> list[str]:
     rates = [results.median(it, row, "rate") for it in systems]
     processor = results.median(TRIBUNE, row, "processor")
-    return [*ranked(rates, max, whole), cell(processor, whole, "µs")]
+    ratios = (results.ratio(TRIBUNE, it, row, "rate") for it in results.plan.among(PEERS))
+    multiples = (cell(it, hundredths) for it in ratios)
+    return [*ranked(rates, max, whole), *multiples, cell(processor, whole, "µs")]
 
 
 def run(plan: Plan) -> None:
     systems = plan.among(CATALOGS)
     results = take_turns(plan, {"production": prepare}, systems)
-    head = ["Per second", *(it.title for it in systems), "Tribune's processor time for each"]
+    head = ["Per second", *(it.title for it in systems)]
+    head += [
+        *(f"Times {it.title}'s" for it in plan.among(PEERS)),
+        "Tribune's processor time for each",
+    ]
     rows = (
         [label, *cells(results, systems, f"production.{name}")]
         for name, (label, _, _) in ROWS.items()

@@ -3,7 +3,7 @@
 from functools import partial
 
 from harness.agent import Agent
-from harness.cluster import join, move_to_follower, start_secure, start_servers
+from harness.cluster import join, keep_at_follower, start_at_follower, start_secure, start_servers
 from harness.load import bench
 from harness.plan import OLD, RELEASES, Plan
 from harness.process import Lab
@@ -16,13 +16,15 @@ WORKLOADS = ("write", "read")
 
 def prepare(lab: Lab) -> Rows:
     clients = {"open": join(start_servers(lab, 3)[0]), "secure": start_secure(lab)[1]}
+    for client in clients.values():
+        start_at_follower(client)
     return {it: partial(measure, clients, it) for it in WORKLOADS}
 
 
 def measure(clients: dict[str, Agent], workload: str) -> Figures:
     rates = {}
     for name, client in clients.items():
-        move_to_follower(client)
+        keep_at_follower(client)
         rates[name] = bench(client, client.token, workload, connections=64)["rate"]
     return rates
 

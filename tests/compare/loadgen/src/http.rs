@@ -16,15 +16,19 @@ const SERVICES: u64 = 100;
 pub struct Http {
     stream: TcpStream,
     response: Vec<u8>,
+    /// Where the part of its body begins that has not been taken.
+    body: usize,
+    is_chunked: bool,
     /// The `X-Consul-Index` of the last response, or 0.
-    index: u64,
+    pub index: u64,
 }
 
 impl Client for Http {
     async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, response: Vec::with_capacity(64 * 1024), index: 0 })
+        let response = Vec::with_capacity(64 * 1024);
+        Ok(Self { stream, response, body: 0, is_chunked: false, index: 0 })
     }
 
     async fn request(&mut self, job: &Job, number: u64) -> Result<()> {
@@ -54,16 +58,17 @@ impl Watcher for Http {
 }
 
 impl Http {
-    async fn send(&mut self, request: &str) -> Result<()> {
+    pub async fn send(&mut self, request: &str) -> Result<()> {
         Ok(self.stream.write_all(request.as_bytes()).await?)
     }
 
     /// Reads a response, which must have one of the statuses.
-    async fn receive(&mut self, statuses: &[&str]) -> Result<()> {
+    pub async fn receive(&mut self, statuses: &[&str]) -> Result<()> {
         let head = self.read_head().await?;
         let field = |name| head.lines().find_map(|it| it.strip_prefix(name)).map(str::trim);
         self.index = field("x-consul-index:").map_or(Ok(0), str::parse)?;
         let len = field("content-length:").map(str::parse::<usize>).transpose()?;
+        (self.body, self.is_chunked) = (head.len(), len.is_none());
         let is_complete = |response: &[u8]| match len {
             Some(len) => head.len() + len <= response.len(),
             None => response.ends_with(b"\r\n0\r\n\r\n"),
@@ -75,6 +80,44 @@ impl Http {
             Some(status) if statuses.contains(&status) => Ok(()),
             _ => Err(String::from_utf8_lossy(&self.response).into()),
         }
+    }
+
+    /// Sends a request whose response has no end, and reads the head of that.
+    pub async fn follow(&mut self, request: &str) -> Result<()> {
+        self.send(request).await?;
+        let head = self.read_head().await?;
+        (self.body, self.is_chunked) = (head.len(), true);
+        if head.starts_with("http/1.1 200") { Ok(()) } else { Err(head.into()) }
+    }
+
+    /// Appends at least one more chunk of such a response.
+    pub async fn read_chunks(&mut self, body: &mut Vec<u8>) -> Result<()> {
+        let before = body.len();
+        self.take_body(body)?;
+        while body.len() == before {
+            self.response.drain(..std::mem::take(&mut self.body));
+            self.read_more().await?;
+            self.take_body(body)?;
+        }
+        Ok(())
+    }
+
+    /// Appends the body that has arrived, without the frames of its chunks.
+    pub fn take_body(&mut self, body: &mut Vec<u8>) -> Result<()> {
+        if !self.is_chunked {
+            body.extend_from_slice(&self.response[self.body..]);
+            return Ok(());
+        }
+        while let Some(digits) = memchr::memchr(b'\r', &self.response[self.body..]) {
+            let rest = &self.response[self.body..];
+            let end = digits + 2 + usize::from_str_radix(str::from_utf8(&rest[..digits])?, 16)?;
+            if rest.len() < end + 2 {
+                break;
+            }
+            body.extend_from_slice(&rest[digits + 2..end]);
+            self.body += end + 2;
+        }
+        Ok(())
     }
 
     async fn read_head(&mut self) -> Result<String> {

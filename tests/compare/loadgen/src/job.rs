@@ -90,7 +90,7 @@ impl FromStr for Workload {
     }
 }
 
-fn argument<T: FromStr>(name: &str) -> Result<T> {
+pub fn argument<T: FromStr>(name: &str) -> Result<T> {
     let value = env::args().find_map(|it| it.strip_prefix(name)?.strip_prefix('=')?.parse().ok());
     value.ok_or_else(|| format!("the argument {name}=... is missing or invalid").into())
 }

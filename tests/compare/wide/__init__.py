@@ -1,0 +1,1 @@
+"""The rows of the suite `wide`, and what they need."""

@@ -251,8 +251,10 @@ pub(crate) struct Table {
     /// The checks with each status, by node and id.
     by_status: Shared<[Tree<(Name, Name), ()>; 4]>,
     node_addresses: Tree<(IpAddr, Name), ()>,
-    /// The nodes, by the hash of each pair in their metadata.
-    node_meta: Tree<(u64, Name), ()>,
+    /// The nodes, by the hashes of each key and its value in their metadata.
+    node_meta: Tree<(u64, u64, Name), ()>,
+    /// The nodes with the check [`SERF_HEALTH`].
+    agents: Tree<Name, ()>,
     service_addresses: Tree<(IpAddr, Name, Name), ()>,
     /// The instances in the service mesh, by their destination, node and id.
     destinations: Tree<(Name, Name, Name), ()>,

@@ -5,6 +5,7 @@
 
 use allocation_counter::measure;
 use serde_json::{Value, json};
+use tribune_api::diagnosis::written_nodes;
 use tribune_api::dns::{self, Question, RecordKind};
 use tribune_base::rng::Rng;
 use tribune_base::visits;
@@ -56,6 +57,25 @@ fn no_request_costs_more_beside_ten_times_as_many_failures_tokens_sessions_and_w
     let grown: Vec<_> =
         grown.map(|(few, many)| format!("{}: {:?} and {:?}", few.0, few.1, many.1)).collect();
     assert!(grown.is_empty(), "visits and allocations grow:\n{}", grown.join("\n"));
+}
+
+/// All periodic duties of a leader are due within this time. The diagnosis, which the shell runs, looks for written nodes.
+#[test]
+fn an_idle_leader_does_not_visit_the_external_nodes() {
+    let [few, many] = [100, 1_000].map(|count| {
+        let mut server = Server::with_instances(1);
+        for n in 0..count {
+            let (name, meta) = (format!("db{n}"), json!({ "rack": "a" }));
+            let node = json!({ "Node": name, "Address": "10.2.0.1", "NodeMeta": meta });
+            server.send("PUT /v1/catalog/register", &node.to_string());
+        }
+        server.run_a_second();
+        visits::during(|| {
+            (0..70).for_each(|_| server.run_a_second());
+            assert_eq!(written_nodes(&server.agent.view().snapshot).count(), 0);
+        })
+    });
+    assert!(many < few + 450, "{few} and {many} visits");
 }
 
 #[test]

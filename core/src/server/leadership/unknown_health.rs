@@ -98,7 +98,7 @@ const CHECK_PREFIX: &str = "tribune-unknown:";
 /// How long a writer may be gone, as for its restart or a standby's start.
 const GRACE: Duration = Duration::from_mins(3);
 
-/// The time between two reviews while no instance has such a check. A review visits all nodes.
+/// The time between two reviews while no instance has such a check. A review visits all instances that have a writer.
 const INTERVAL: Duration = Duration::from_secs(30);
 
 const ENTRY_COMMANDS_MAX: usize = 500;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tribune_base::id::Index;
 
 use super::row::{Name, fold};
-use super::{Entry, Table, write};
+use super::{Entry, SERF_HEALTH, Table, write};
 
 impl Table {
     pub(super) fn check_invariants(&self, applied: Index) -> Result<(), &'static str> {
@@ -117,6 +117,11 @@ impl Table {
         ensure(
             self.node_meta == pairs.map(|it| (it, ())).collect(),
             "the index of metadata is wrong",
+        )?;
+        let agents = self.nodes.iter().filter(|it| it.1.checks.contains_key(SERF_HEALTH));
+        ensure(
+            self.agents.iter().map(|it| it.0).eq(agents.map(|it| it.0)),
+            "the index of agents is wrong",
         )?;
         let instances: usize = self.groups.values().map(|it| it.instances.len()).sum();
         ensure(instances == services().count(), "a group contains an unknown service")?;

@@ -10,7 +10,7 @@ use tribune_acl::Resource;
 use tribune_base::id::{Index, NodeId, Uuid};
 
 use super::row::{Check, Name, Node, Service, Status, fold};
-use super::{Entry, Group, Table, Topic, write};
+use super::{Entry, Group, SERF_HEALTH, Table, Topic, write};
 use crate::reader::Reader;
 
 /// A service on a node.
@@ -70,13 +70,29 @@ impl<'a> Reader<'a> {
         value: &str,
         from: Name,
     ) -> Option<impl Iterator<Item = &'a Node>> {
-        let (catalog, hash) = (&self.state.catalog, write::meta_hash(key, value));
-        let names = catalog.node_meta.iter_from(&(hash, from)).take_while(move |it| it.0.0 == hash);
-        let nodes = names.filter_map(|it| Some(&*catalog.nodes.get(&it.0.1)?.node));
+        let (catalog, hashes) = (&self.state.catalog, (write::hash(key), write::hash(value)));
+        let entries = catalog.node_meta.iter_from(&(hashes.0, hashes.1, from)).map(|it| it.0);
+        let entries = entries.take_while(move |it| (it.0, it.1) == hashes);
+        let nodes = entries.filter_map(|it| Some(&*catalog.nodes.get(&it.2)?.node));
         let has_pair = move |it: &&Node| {
             it.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
         };
         self.sees_all().then(|| nodes.filter(has_pair))
+    }
+
+    /// The nodes with any of these keys in their metadata, by name.
+    pub fn nodes_with_meta_keys(self, keys: &[&str]) -> Vec<&'a Node> {
+        let (index, mut names) = (&self.state.catalog.node_meta, BTreeSet::new());
+        for hash in keys.iter().copied().map(write::hash) {
+            let entries = index.iter_from(&(hash, 0, Name::default())).map(|it| it.0);
+            names.extend(entries.take_while(|it| it.0 == hash).map(|it| &*it.2));
+        }
+        // The report of a hidden node would show what metadata that has.
+        let entries = names.into_iter().filter_map(|it| self.without_report().entry(it));
+        let has_key = |it: &&Node| {
+            it.meta.as_ref().is_some_and(|meta| keys.iter().any(|it| meta.contains_key(*it)))
+        };
+        entries.map(|it| &*it.node).filter(has_key).collect()
     }
 
     /// The node with this name. Its topic is [`Topic::NodeServices`].
@@ -216,9 +232,14 @@ impl<'a> Reader<'a> {
         self.entry(node)?.checks.get(id).map(|it| &**it).filter(|it| self.sees_check(it))
     }
 
-    /// The check with this id on each node that has one.
+    /// The check with this id on each node that has one. Any id but [`SERF_HEALTH`] visits all nodes.
     pub fn checks_with_id(self, id: &str) -> impl Iterator<Item = &'a Check> {
-        let checks = self.state.catalog.nodes.values().filter_map(move |it| it.checks.get(id));
+        let Table { nodes, agents, .. } = &self.state.catalog;
+        let indexed =
+            (id == SERF_HEALTH).then(|| agents.iter().filter_map(move |it| nodes.get(it.0)));
+        let all = indexed.is_none().then(|| nodes.values());
+        let entries = indexed.into_iter().flatten().chain(all.into_iter().flatten());
+        let checks = entries.filter_map(move |it| it.checks.get(id));
         checks.map(|it| &**it).filter(move |it| self.sees_check(it))
     }
 

@@ -252,3 +252,42 @@ fn nodes_and_services_are_found_by_their_ip_addresses() {
     );
     assert!(state.all().node_by_address("n1").is_empty());
 }
+
+#[test]
+fn nodes_are_found_by_the_keys_of_their_metadata() {
+    let register = |store: &mut Store, name: &str, pairs: &[(&str, &str)]| {
+        let meta = pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        store.next(Command::from(Registration { node_meta: Some(meta), ..node(name) }));
+    };
+    let found = |store: &Store| {
+        let nodes = store.view().all().nodes_with_meta_keys(&["a", "b"]);
+        nodes.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    let mut store = Store::default();
+    register(&mut store, "N3", &[("a", "1")]);
+    register(&mut store, "n2", &[("a", "2"), ("b", "")]);
+    register(&mut store, "n1", &[("b", "3")]);
+    register(&mut store, "n4", &[("ab", "a")]);
+    assert_eq!(found(&store), "n1 n2 N3");
+    register(&mut store, "n1", &[("c", "3")]);
+    store.next(deregister("n3", "", ""));
+    assert_eq!(found(&store), "n2");
+}
+
+#[test]
+fn the_checks_of_agents_are_found_until_they_or_their_nodes_are_removed() {
+    let found = |store: &Store| {
+        let checks = store.view().all().checks_with_id(SERF_HEALTH);
+        checks.map(|it| it.node.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    let mut store = sample_store();
+    for status in [Status::Passing, Status::Critical] {
+        for name in ["n4", "n3", "n2"] {
+            store.next(Command::from(with_check(name, check(SERF_HEALTH, "", status))));
+        }
+        assert_eq!(found(&store), "n2 n3 n4");
+    }
+    store.next(deregister("n2", "", SERF_HEALTH));
+    store.next(deregister("n3", "", ""));
+    assert_eq!(found(&store), "n4");
+}

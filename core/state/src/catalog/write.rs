@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tribune_base::bug;
-use tribune_base::hash::{fnv1a, fnv1a_from};
+use tribune_base::hash::fnv1a;
 use tribune_base::id::Index;
 
 use super::row::{Check, Name, Node, Service, Status, fold};
@@ -397,6 +397,13 @@ impl Table {
         if old == new {
             return;
         }
+        if **id == *SERF_HEALTH {
+            if old.is_none() {
+                self.agents.insert(Arc::clone(key), ());
+            } else if new.is_none() {
+                self.agents.remove(key);
+            }
+        }
         let check = (Arc::clone(key), Arc::clone(id));
         if let Some(status) = old {
             self.by_status[status as usize].remove(&check);
@@ -421,12 +428,12 @@ impl Entry {
 }
 
 /// The entries of a node in the index of metadata.
-pub(super) fn meta_keys(key: &Name, node: &Node) -> impl Iterator<Item = (u64, Name)> {
-    node.meta.iter().flatten().map(|(name, value)| (meta_hash(name, value), Arc::clone(key)))
+pub(super) fn meta_keys(key: &Name, node: &Node) -> impl Iterator<Item = (u64, u64, Name)> {
+    node.meta.iter().flatten().map(|(name, value)| (hash(name), hash(value), Arc::clone(key)))
 }
 
-pub(super) fn meta_hash(name: &str, value: &str) -> u64 {
-    fnv1a_from(fnv1a(name.as_bytes()), value.as_bytes())
+pub(super) const fn hash(text: &str) -> u64 {
+    fnv1a(text.as_bytes())
 }
 
 /// Addresses are compared as numbers, because IPv6 has many spellings.

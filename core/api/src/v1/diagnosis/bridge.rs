@@ -33,7 +33,7 @@ pub fn written_nodes(state: &Snapshot) -> impl Iterator<Item = (&Node, Writer, b
     let rows = state.all();
     let has_bridge =
         LazyCell::new(move || rows.sessions().1.any(|it| it.name.starts_with(BRIDGE_SESSION)));
-    rows.nodes().1.filter_map(move |node| {
+    rows.nodes_with_meta_keys(&[SYNC_MARK, COPY_MARK]).into_iter().filter_map(move |node| {
         let meta = node.meta.as_ref()?;
         if meta.contains_key(SYNC_MARK) {
             return Some((node, Writer::Sync, rows.node_sessions(&node.name).1.is_empty()));

@@ -1,6 +1,6 @@
 """The operations that only Tribune has."""
 
-from wide.common import KEY, WRITE, transaction
+from wide.common import WRITE, transaction
 from wide.data import folders, instance, sets
 from wide.steps import (
     Contents,
@@ -119,7 +119,7 @@ CHANGES = {
         watched("changes/kv/a", put("kv/a?flags=$n$"), "$n$", listing="kv/a")
     ),
     "changes: watch -stream has a key": Row(
-        arrival(put("kv/a?flags=$n$"), expect("$n$")), spawn("watch -stream -type=key -key=a", KEY)
+        arrival(put("kv/a?flags=$n$"), expect("$n$")), spawn("watch -stream -type=key -key=a", {})
     ),
 }
 

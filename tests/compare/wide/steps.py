@@ -84,7 +84,9 @@ def run(command: str, has: Contents) -> Steps:
 
 
 def spawn(command: str, has: Contents) -> Steps:
-    return [{"step": "spawn", "command": shlex.split(command)}, *expect(has)]
+    """Waits for the first output. A command that has none gets 0.2 seconds for its start."""
+    start = expect(has) if has else PAUSE * 40
+    return [{"step": "spawn", "command": shlex.split(command)}, *start]
 
 
 def follow(path: str) -> Steps:

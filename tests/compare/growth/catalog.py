@@ -33,8 +33,13 @@ def catalog(lab: Meter, n: int) -> Rows:
     def after_flap(path: str, times: int = 10) -> Callable[[], float]:
         return lambda: lab.cost(steps(flap, getting(server, path)), times)
 
-    def beside(path: str, watchers: int = 1, times: int = 10) -> Callable[[], float]:
-        return lambda: lab.watched(server, [path] * watchers, flap, times)
+    def beside(path: str, watchers: int = 1) -> Callable[[], float]:
+        return lambda: lab.watched(server, [path] * watchers, flap)
+
+    def beside_long_lists() -> float:
+        return lab.watched(
+            server, [f"{state}/any"] * 3, steps(flap, lab.watchers.serve_together), 1
+        )
 
     yield Row("memory", LINEAR, server.memory_mib, "MiB")
     yield Row("idle-second", FLAT, lambda: lab.idle_second(server))
@@ -44,7 +49,7 @@ def catalog(lab: Meter, n: int) -> Rows:
     yield Row("watch-services", LINEAR, lambda: lab.watched(server, [services] * 10, move))
     yield Row("watch-services-of-rack", FLAT, beside(f"{services}?node-meta=rack:r9"))
     yield Row("watch-services-filter", FLAT, beside(f"{services}?filter=public+in+ServiceTags"))
-    yield Row("watch-state-any", LINEAR, beside(f"{state}/any", watchers=3, times=1))
+    yield Row("watch-state-any", LINEAR, beside_long_lists)
     yield Row("watch-state-critical", FLAT, beside(f"{state}/critical", watchers=10))
     yield Row("checks-of-rack", FLAT, after_flap(f"{state}/any?node-meta=rack:r9"))
     yield Row("metrics", FLAT, after_flap("/v1/agent/metrics"))

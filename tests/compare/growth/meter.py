@@ -19,6 +19,8 @@ LINEAR = 25
 """The same for a job that grows with N."""
 NEVER = 0
 """The bound for a count that must be 0 at both sizes."""
+DIAGNOSIS_SECONDS = 5
+"""The interval of the diagnosis of an agent."""
 
 Operation = Callable[[], object]
 
@@ -78,7 +80,9 @@ class Meter(Lab):
             self.watchers.clear()
 
     def idle_second(self, of: Process) -> float:
-        return self.cost(lambda: time.sleep(1), 1, of)
+        """Each round includes one diagnosis. The log prepares its next segment before the first."""
+        time.sleep(DIAGNOSIS_SECONDS)
+        return self.cost(lambda: time.sleep(1), DIAGNOSIS_SECONDS, of)
 
     def pause(self, server: Agent, operation: Operation) -> float:
         """The time of Raft's thread from an operation to the end of the next write."""

@@ -1,7 +1,8 @@
-"""Loops of blocking queries, all served by one thread."""
+"""Loops of blocking queries."""
 
 import select
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from harness.agent import Agent
@@ -17,6 +18,10 @@ class Watcher:
     def block(self) -> None:
         separator, index = "&" if "?" in self.path else "?", self.last.headers["X-Consul-Index"]
         self.connection.send("GET", f"{self.path}{separator}index={index}&wait=9m")
+
+    def serve(self) -> None:
+        self.last = self.connection.receive()
+        self.block()
 
 
 class Watchers:
@@ -45,11 +50,17 @@ class Watchers:
         """Waits at most this long for answers, and asks again. Returns whether there were any."""
         events = self.poll.poll(seconds)
         for socket, _ in events:
-            watcher = self.by_socket[socket]
-            watcher.last = watcher.connection.receive()
-            watcher.block()
+            self.by_socket[socket].serve()
         self.answers += len(events)
         return bool(events)
+
+    def serve_together(self) -> None:
+        """Reads an answer for each watcher at the same time, as separate programs do.
+
+        `serve` would stall the others during a long answer, and they would not share its rendering.
+        """
+        with ThreadPoolExecutor(len(self.by_socket)) as pool:
+            self.answers += len(list(pool.map(Watcher.serve, self.by_socket.values())))
 
     def clear(self) -> None:
         while self.by_socket:

@@ -211,9 +211,10 @@ fn each_command_explains_a_mistyped_flag_and_one_after_the_arguments() {
         commands.filter(|it| it.1.contains(" -token <") && !NEED_KUBERNETES.contains(&&*it.0))
     {
         let typo = place.run(&name, &["-tokne=a"]);
+        let code = if name == "status" { 3 } else { 1 };
         assert_eq!(
             typo,
-            (Some(1), "flag provided but not defined: -tokne. Did you mean -token?\n".into()),
+            (Some(code), "flag provided but not defined: -tokne. Did you mean -token?\n".into()),
             "{name}"
         );
         // The words after the name of a program are its own.

@@ -44,6 +44,7 @@
 //! | every ten seconds | all names that client agents cache, to free their updates |
 
 mod anti_entropy;
+mod applied_waits;
 mod availability;
 mod bootstrap;
 mod change_expiry;
@@ -114,6 +115,7 @@ use crate::view::render::RequestId;
 use crate::view::{Freshness, ViewVersion};
 use crate::wire::message::ServerMessage;
 use crate::wire::rpc::{self, Call, IncomingId, Peer, RpcError, SyncCaller};
+use applied_waits::AppliedWaits;
 use bootstrap::Bootstrap;
 use change_expiry::ChangeExpiry;
 use comparison::Comparisons;
@@ -144,6 +146,7 @@ pub(crate) struct Server {
     publisher: Publisher,
     token_watches: TokenWatches,
     leader_watches: LeaderWatches,
+    applied_waits: AppliedWaits,
     writes: Writes,
     locks: LockWaits,
     discovery: Discovery,
@@ -210,6 +213,7 @@ impl Server {
             publisher: Publisher::default(),
             token_watches: TokenWatches::default(),
             leader_watches: LeaderWatches::default(),
+            applied_waits: AppliedWaits::default(),
             writes: Writes::default(),
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
@@ -365,6 +369,7 @@ impl Server {
             .min(self.publisher.poll_timeout())
             .min(self.token_watches.poll_timeout())
             .min(self.leader_watches.poll_timeout())
+            .min(self.applied_waits.poll_timeout())
             .min(self.writes.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
@@ -509,7 +514,10 @@ impl Server {
                 self.token_watches.on_call(cx, state, id, versions);
             }
             Call::WatchLeader { known, demand } => {
-                self.leader_watches.on_call(cx, consensus, id, known, demand)
+                self.leader_watches.on_call(cx, consensus, id, known, demand);
+            }
+            Call::AwaitApplied(index) => {
+                self.applied_waits.on_call(cx, id, index, self.replica.view().index());
             }
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
             Call::ClusterKey => {
@@ -613,6 +621,7 @@ impl Server {
     pub(crate) fn send_queued(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
         self.leader_watches.advance(cx, &self.consensus);
+        self.applied_waits.advance(cx, self.replica.view().index());
         self.publisher.advance(cx, &self.consensus, &self.replica);
         if self.token_watches.poll_timeout() <= cx.now() {
             let state = self.is_recent(cx).then(|| self.replica.view());

@@ -502,7 +502,7 @@ catalogue! {
     O03 "a client that reads nothing keeps its memory while others wait for it" Planted;
     O04 "a write is refused or repeated if its answer finds no memory" Planted;
 
-    V30 "a stale read goes to a follower right after the leader has answered" Planted;
+    V30 "a stale read does not wait until the follower has what the leader has shown" Planted;
     V31 "a client agent stays with a leader that its follower has lost" Planted;
     V32 "a follower sends any number of client agents to the leader" Planted;
     V15 "`?cached` gets no earlier answer in an outage" Planted;

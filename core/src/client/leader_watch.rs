@@ -45,7 +45,7 @@ impl LeaderWatch {
             && DEMAND_MIN <= self.demand
             && self.idle_until <= cx.now()
             && let Some((server, _)) = cx.directory.pick(cx.now(), &BTreeSet::new())
-            && knows_call(cx, server)
+            && cx.directory.knows_leader_route(server)
         {
             self.watch = Some((server, None));
             self.ask(cx, server, None, Origin::LeaderWatch);
@@ -75,7 +75,7 @@ impl LeaderWatch {
             && leader != follower
             && known.is_none_or(|it| it == leader)
             && self.demand != 0
-            && knows_call(cx, leader)
+            && cx.directory.knows_leader_route(leader)
         {
             self.watch = Some((follower, Some(leader)));
             self.ask(cx, follower, Some(leader), Origin::LeaderWatch);
@@ -103,11 +103,6 @@ impl LeaderWatch {
             cx.set_leader_route(Some(server));
         }
     }
-}
-
-/// A server of 0.4.0 would refuse the call, and would then count as unreachable. It lacks this tag.
-fn knows_call(cx: &Cx, server: ServerId) -> bool {
-    cx.directory.own_server(server).is_some_and(|it| it.tags().orders_writes)
 }
 
 /// With fewer recent requests, the connection to the leader would cost more than it saves.

@@ -316,6 +316,7 @@ impl LocalSync {
             | Reply::Hash(_)
             | Reply::Tokens(_)
             | Reply::Leader(_)
+            | Reply::Applied(_)
             | Reply::Findings(_)
             | Reply::GossipKeys(_)
             | Reply::Delivery(_)

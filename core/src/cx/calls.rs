@@ -52,6 +52,8 @@ struct PendingCall {
     need: Need,
     /// Whether that server has it as the leader, instead of the agent's usual server.
     is_direct: bool,
+    /// That server first has a [`Call::AwaitApplied`] for this index.
+    barrier: Option<Index>,
     /// Servers that failed since all of them were available.
     tried: BTreeSet<ServerId>,
     /// Whether a server was already retried after its connection broke.
@@ -159,7 +161,7 @@ pub(crate) enum Checkup {
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct CallResult {
     pub(crate) origin: Origin,
-    /// [`Target::Leader`] also for a call for any server that the leader has answered on its [route](LeaderRoute).
+    /// [`Target::Leader`] also for a call for any server if the leader has shown an index on its [route](LeaderRoute).
     pub(crate) target: Target,
     pub(crate) result: Result<Reply, RpcError>,
     /// Whether the call is a read that has failed only because its server or its connection was too slow.
@@ -205,6 +207,7 @@ impl Calls {
             sent_to: None,
             need,
             is_direct: false,
+            barrier: self.route.barrier(now, need),
             tried: BTreeSet::new(),
             repeated: false,
             outlives_leader: false,
@@ -233,9 +236,13 @@ impl Calls {
         let is_limited =
             pending.is_direct && matches!(&result, Ok(Reply::Response(it)) if it.status == 429);
         match if is_limited { Err(RpcError::Overloaded) } else { result } {
+            Ok(Reply::Applied(index)) if pending.barrier.is_some() => {
+                pending.barrier = None;
+                self.route.on_applied(index);
+                self.send(now, servers, pending);
+            }
             Ok(reply) => {
-                if pending.is_direct {
-                    self.route.on_answer(now, pending.need);
+                if pending.is_direct && self.route.on_answer(now, &pending.call, &reply) {
                     pending.target = Target::Leader;
                 }
                 match server {
@@ -444,6 +451,9 @@ impl Calls {
             self.route.pick(now, servers, pending.need).filter(|_| pending.tried.is_empty());
         pending.is_direct = leader.is_some();
         pending.sent_to = leader.or_else(|| pick(servers, now, &pending.target, &pending.tried));
+        if !pending.sent_to.as_ref().is_some_and(|it| servers.knows_leader_route(it.0)) {
+            pending.barrier = None;
+        }
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {
                 let error = pending.error;
@@ -473,7 +483,8 @@ impl Calls {
 
     fn cancel_attempt(&mut self, id: CallId, pending: &PendingCall) {
         if let Some((_, to)) = &pending.sent_to {
-            let (to, channel) = (Arc::clone(to), pending.call.channel());
+            let sent = pending.barrier.map(Call::AwaitApplied);
+            let (to, channel) = (Arc::clone(to), sent.as_ref().unwrap_or(&pending.call).channel());
             self.outputs.push_back(Output::CancelCall { to, channel, id });
         }
     }
@@ -530,6 +541,9 @@ fn pick(
 impl PendingCall {
     /// The call for a server that gets it at `now`.
     fn call_at(&self, now: Instant) -> Call {
+        if let Some(index) = self.barrier {
+            return Call::AwaitApplied(index);
+        }
         let mut call = match (&self.call, self.wait) {
             (Call::Forward(forward), Some((wait, end))) if end.since(now) < wait => {
                 Call::Forward(forward.waiting_for(end.since(now)))

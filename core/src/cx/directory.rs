@@ -437,6 +437,12 @@ impl ServerDirectory {
         self.own_server(id).filter(is_healthy).map(|it| &it.address)
     }
 
+    /// Whether a server knows the calls for the way to the leader. One of 0.4.0, which lacks this tag, would refuse them, and
+    /// would then count as unreachable.
+    pub(crate) fn knows_leader_route(&self, id: ServerId) -> bool {
+        self.own_server(id).is_some_and(|it| it.tags.orders_writes)
+    }
+
     fn has_unreachable_datacenter(&self, now: Instant) -> bool {
         let unreachable =
             |name: &Arc<str>| self.in_datacenter(name).all(|(_, it)| now < it.unreachable_until);

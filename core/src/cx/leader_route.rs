@@ -3,27 +3,30 @@
 //! | Call | Goes to the leader | Because |
 //! | --- | --- | --- |
 //! | a write with a receipt, a change of the agent's own rows, a default read | yes | the follower would ask the leader |
-//! | a stale read, a DNS question, a comparison of the agent's own rows | for a second after one of those | the follower may lack what the leader has shown |
+//! | a stale read, a DNS question, a comparison of the agent's own rows | no | it must not depend on the leader. It waits until the follower has applied what the leader has shown |
 //! | a blocking query, a wait for a lock, a request for another datacenter | no | it would only cost the leader |
 //! | a write without a receipt | no | the agent could not take it away from a leader that hangs |
 
 use std::sync::Arc;
 
+use tribune_api::endpoint::Listing;
 use tribune_api::query_pairs;
 use tribune_base::bug;
-use tribune_base::id::ServerId;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::id::{Index, ServerId};
+use tribune_base::time::Instant;
 
 use super::directory::ServerDirectory;
-use crate::wire::rpc::{Call, Forward, Request};
+use crate::wire::rpc::{APPLIED_HOLD, Call, Forward, Reply, Request};
 
 /// The way of a client agent to the leader.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderRoute {
     /// `None`: all calls go to the agent's usual server.
     pub(super) leader: Option<ServerId>,
-    /// Until then, the followers may lack what the leader has shown.
-    ahead_until: Instant,
+    /// The greatest index in the leader's answers, until the agent's usual server has applied it.
+    shown: Option<Index>,
+    /// From then on, only a server that lags can lack it.
+    shown_until: Instant,
     /// The number of calls so far that are faster at the leader.
     pub(super) demand: u64,
 }
@@ -82,23 +85,41 @@ impl LeaderRoute {
         servers: &ServerDirectory,
         need: Need,
     ) -> Option<(ServerId, Arc<str>)> {
-        let leader = self.leader?;
-        let is_direct = match need {
-            Need::Leader => true,
-            Need::Recent => now < self.ahead_until && !bug!(V30),
-            Need::Nothing => false,
-        };
-        let address = servers.healthy_address(now, leader).filter(|_| is_direct)?;
-        Some((leader, Arc::clone(address)))
+        let leader = self.leader.filter(|_| need == Need::Leader)?;
+        Some((leader, Arc::clone(servers.healthy_address(now, leader)?)))
     }
 
-    /// The leader has answered such a call.
-    pub(super) fn on_answer(&mut self, now: Instant, need: Need) {
-        if need == Need::Leader {
-            self.ahead_until = now + FOLLOWER_LAG_MAX;
+    /// The index that a server has to apply before it gets such a call.
+    pub(super) fn barrier(&self, now: Instant, need: Need) -> Option<Index> {
+        self.shown.filter(|_| need == Need::Recent && now < self.shown_until && !bug!(V30))
+    }
+
+    /// The leader has answered a call. Returns whether the answer shows an index of this datacenter.
+    pub(super) fn on_answer(&mut self, now: Instant, call: &Call, reply: &Reply) -> bool {
+        let index = if let Reply::Response(response) = reply {
+            response
+                .committed
+                .or_else(|| Some(response.meta.filter(|_| reads_own_rows(call))?.index))
+        } else if let Reply::Committed(all) = reply {
+            all.iter().flatten().map(|it| it.index).max()
+        } else {
+            None
+        };
+        if index.is_some() {
+            self.shown = index.max(self.shown.filter(|_| now < self.shown_until));
+            self.shown_until = now + APPLIED_HOLD;
         }
+        index.is_some()
+    }
+
+    /// The agent's usual server has applied this index.
+    pub(super) fn on_applied(&mut self, index: Index) {
+        self.shown.take_if(|it| *it <= index);
     }
 }
 
-/// A follower holds the response to a write for this time at most, until it has applied the write.
-const FOLLOWER_LAG_MAX: Duration = Duration::from_secs(1);
+/// Whether a call reads keys or the catalog. A server may get other answers, with their indexes, from another datacenter.
+fn reads_own_rows(call: &Call) -> bool {
+    let Call::Forward(Forward { request: Request::Http(request), .. }) = call else { return false };
+    !matches!(request.route().cached, None | Some(Listing::Intentions | Listing::Execution))
+}

@@ -29,7 +29,9 @@ pub(super) struct LeaderWatches {
 struct Place {
     /// The call that waits. `None`: the agent is about to send the next one.
     call: Option<IncomingId>,
+    /// `u64::MAX` until the agent has had the place for a whole call. Its first figure is only the threshold for asking.
     demand: u64,
+    since: Instant,
     /// When the call gets its response, or the place is given up.
     due: Instant,
 }
@@ -45,6 +47,7 @@ impl LeaderWatches {
         demand: u64,
     ) {
         self.advance(cx, consensus);
+        let since = self.places.get(&id.connection).map_or(cx.now(), |it| it.since);
         self.release(cx, id.connection);
         if consensus.leads() {
             return respond(cx, id, Some(consensus.raft().id()));
@@ -52,18 +55,19 @@ impl LeaderWatches {
         if self.leader.is_none() || !self.make_room(cx, consensus, demand) {
             return respond(cx, id, None);
         }
+        let demand = if cx.now() < since + LEADER_HOLD { u64::MAX } else { demand };
         let place = if known == self.leader {
-            Place { call: Some(id), demand, due: cx.now() + LEADER_HOLD }
+            Place { call: Some(id), demand, since, due: cx.now() + LEADER_HOLD }
         } else {
             respond(cx, id, self.leader);
-            Place { call: None, demand, due: cx.now() + RENEWAL_MAX }
+            Place { call: None, demand, since, due: cx.now() + RENEWAL_MAX }
         };
         self.next_due = self.next_due.min(place.due);
         self.places.insert(id.connection, place);
     }
 
     /// Returns whether there is a place for an agent. It gets that of another one only if it is more than twice as busy, so
-    /// that agents do not move back and forth.
+    /// that agents do not move back and forth. The figure of a steady agent varies by another factor of two.
     fn make_room(&mut self, cx: &mut Cx, consensus: &Consensus, demand: u64) -> bool {
         let followers = consensus.raft().configuration().members().count().saturating_sub(1);
         if self.places.len() < AGENTS_MAX / followers.max(1) || bug!(V32) {
@@ -72,7 +76,7 @@ impl LeaderWatches {
         let Some((&idlest, place)) = self.places.iter().min_by_key(|it| it.1.demand) else {
             return false;
         };
-        if demand <= place.demand.saturating_mul(2) {
+        if demand <= place.demand.saturating_mul(4) {
             return false;
         }
         self.release(cx, idlest);

@@ -10,6 +10,7 @@
 //! | [`Poll`](Call::Poll) | agents of this datacenter | yes | bulk | the updates of its views |
 //! | [`WatchTokens`](Call::WatchTokens) | agents of this datacenter | yes | bulk | the tokens that may have changed |
 //! | [`WatchLeader`](Call::WatchLeader) | agents of this datacenter | yes | bulk | the leader, if the caller may use it |
+//! | [`AwaitApplied`](Call::AwaitApplied) | agents of this datacenter | yes | bulk | the index of the state |
 //! | [`Findings`](Call::Findings) | servers of this cluster | yes | bulk | the problems of the client agent |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
@@ -176,6 +177,9 @@ pub enum Call {
         #[n(1)]
         demand: u64,
     },
+    /// Return the index of the state when it has reached this one, or after a second.
+    #[n(34)]
+    AwaitApplied(#[n(0)] Index),
     /// Asks the client agent with this name for the problems that it has announced.
     #[n(31)]
     Findings(#[n(0)] String),
@@ -365,6 +369,9 @@ pub enum Reply {
     /// Of [`Call::WatchLeader`].
     #[n(33)]
     Leader(#[n(0)] Option<ServerId>),
+    /// Of [`Call::AwaitApplied`].
+    #[n(34)]
+    Applied(#[n(0)] Index),
     /// Of [`Call::Findings`].
     #[n(31)]
     Findings(#[n(0)] Vec<Finding>),
@@ -501,6 +508,7 @@ impl Call {
             | Self::Poll(_)
             | Self::WatchTokens(_)
             | Self::WatchLeader { .. }
+            | Self::AwaitApplied(_)
             | Self::Findings(_)
             | Self::Meet(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
@@ -525,6 +533,7 @@ impl Call {
             | Self::Poll(_)
             | Self::WatchTokens(_)
             | Self::WatchLeader { .. }
+            | Self::AwaitApplied(_)
             | Self::Findings(_)
             | Self::Exchange { .. }
             | Self::Leave { .. }
@@ -697,3 +706,6 @@ pub(crate) const KNOWN_MAX: usize = 4_096;
 
 /// How long a follower holds a [`Call::WatchLeader`] whose answer stays the same.
 pub(crate) const LEADER_HOLD: Duration = Duration::from_secs(10);
+
+/// How long it holds a [`Call::AwaitApplied`] at most, as it does the response to a write.
+pub(crate) const APPLIED_HOLD: Duration = Duration::from_secs(1);

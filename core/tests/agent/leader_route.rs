@@ -50,7 +50,6 @@ fn only_requests_that_need_the_leader_go_there_and_only_while_the_agent_is_busy(
     assert_eq!(Some(world.recipient_of(Get, KEY)), world.leader());
     assert_eq!(world.recipient_of(Get, "/v1/kv/k?index=999999"), follower);
     assert_eq!(world.recipient_of(Get, "/v1/kv/k?dc=dc2"), follower);
-    world.run(secs(2));
     assert_eq!(world.recipient_of(Get, "/v1/session/list?stale"), follower);
     world.run(secs(70));
     assert_eq!(world.recipient_of(Put, KEY), world.server_of_client());
@@ -75,13 +74,26 @@ fn sees_own_write() -> bool {
     let (mut world, follower) = busy_cluster();
     world.losses.entries_for = Some(world.address(&follower));
     assert_eq!(world.exchange("c1", Put, "/v1/session/create", r#"{"Name":"own"}"#).status, 200);
-    let sessions = world.exchange("c1", Get, "/v1/session/list?stale", "");
+    let sent = world.ask("c1", Get, "/v1/session/list?stale", "");
+    world.run(Duration::from_millis(20));
+    world.losses.entries_for = None;
+    world.run(secs(2));
+    let sessions = world.reply(sent);
     String::from_utf8_lossy(&sessions.body).contains("own")
 }
 
 #[test]
 fn a_stale_read_has_what_the_leader_has_answered() {
     assert!(sees_own_write());
+}
+
+#[test]
+fn a_stale_read_does_not_wait_for_a_leader_that_hangs() {
+    let (mut world, _) = busy_cluster();
+    let (leader, start) = (world.leader().unwrap(), world.now);
+    world.pause(&leader);
+    assert_eq!(world.exchange("c1", Get, "/v1/session/list?stale", "").status, 200);
+    assert!(world.now.since(start) < Duration::from_millis(10));
 }
 
 /// From the election after the leader's pause until a write of `c1` has succeeded that was sent to the old leader.

@@ -156,6 +156,7 @@ impl Call {
             Self::Keyring { pool: PoolKind::Wan, .. } => ("Keyring, WAN", AllServers, AllServers),
             Self::Poll(_) => ("Poll", Agents, Servers),
             Self::WatchTokens(_) => ("WatchTokens", Agents, Servers),
+            Self::AwaitApplied(_) => ("AwaitApplied", Agents, Servers),
             Self::WatchLeader { .. } => ("WatchLeader", Agents, Servers),
             Self::Findings(node) => ("Findings", Servers, Node(&**node)),
             Self::Identify => ("Identify", Agents, Servers),

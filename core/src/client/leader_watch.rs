@@ -79,10 +79,8 @@ impl LeaderWatch {
         {
             self.watch = Some((follower, Some(leader)));
             self.ask(cx, follower, Some(leader), Origin::LeaderWatch);
-            // No request waits for a connection that a firewall may drop.
-            if !cx.has_leader_route() {
-                self.ask(cx, leader, None, Origin::LeaderCheck(leader));
-            }
+            // No request waits for a connection that a firewall may drop, and the leader learns that it is still used.
+            self.ask(cx, leader, Some(leader), Origin::LeaderCheck(leader));
         } else if known.is_none() || !bug!(V31) {
             // The agents of a lost leader do not all arrive at the next one at once.
             let pause = if known.is_some() { RETURN_PAUSE } else { REFUSAL_PAUSE };
@@ -98,9 +96,9 @@ impl LeaderWatch {
         server: ServerId,
         result: &Result<Reply, RpcError>,
     ) {
-        let is_named = self.watch.is_some_and(|it| it.1 == Some(server));
-        if is_named && *result == Ok(Reply::Leader(Some(server))) {
-            cx.set_leader_route(Some(server));
+        if self.watch.is_some_and(|it| it.1 == Some(server)) {
+            let leads = *result == Ok(Reply::Leader(Some(server)));
+            cx.set_leader_route(leads.then_some(server));
         }
     }
 }

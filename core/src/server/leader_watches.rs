@@ -1,7 +1,8 @@
 //! Tells the busiest client agents of a follower who leads, so that they [send their requests there](crate::client::leader_watch).
 //!
 //! The followers share [`AGENTS_MAX`] places equally. So the leader decides nothing, and an agent without a place never
-//! connects to it.
+//! connects to it. The leader only learns that it has such agents, and then announces each commit at once: their watches and
+//! stale reads are at the followers.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,8 @@ pub(super) struct LeaderWatches {
     places: BTreeMap<u64, Place>,
     /// Invariant: no place is due before this time.
     next_due: Instant,
+    /// Until then, this leader has agents of followers.
+    used_until: Instant,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,9 @@ impl LeaderWatches {
         let since = self.places.get(&id.connection).map_or(cx.now(), |it| it.since);
         self.release(cx, id.connection);
         if consensus.leads() {
+            if known.is_some() {
+                self.used_until = cx.now() + LEADER_HOLD * 2;
+            }
             return respond(cx, id, Some(consensus.raft().id()));
         }
         if self.leader.is_none() || !self.make_room(cx, consensus, demand) {
@@ -64,6 +70,11 @@ impl LeaderWatches {
         };
         self.next_due = self.next_due.min(place.due);
         self.places.insert(id.connection, place);
+    }
+
+    /// Whether client agents of followers send their requests to this leader.
+    pub(super) fn is_used(&self, now: Instant) -> bool {
+        now < self.used_until
     }
 
     /// Returns whether there is a place for an agent. It gets that of another one only if it is more than twice as busy, so

@@ -158,6 +158,9 @@ impl Server {
         if has_configuration {
             self.consensus.update_directory(cx);
         }
+        if self.leader_watches.is_used(cx.now()) {
+            self.consensus.update(cx, |raft, _| raft.announce_commit());
+        }
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
         self.establish(cx, membership, local);

@@ -96,6 +96,21 @@ fn a_stale_read_does_not_wait_for_a_leader_that_hangs() {
     assert!(world.now.since(start) < Duration::from_millis(10));
 }
 
+#[test]
+fn a_watcher_at_the_follower_sees_a_write_to_the_leader_at_once() {
+    let (mut world, _) = busy_cluster();
+    for value in ["2", "3", "4"] {
+        let index = world.exchange("c1", Get, KEY, "").meta.unwrap().index;
+        let watch = world.ask("c1", Get, &format!("{KEY}?index={index}"), "");
+        world.read_at(&["c1".to_owned()], 8);
+        world.run(secs(9));
+        world.exchange("c1", Put, KEY, value);
+        assert_eq!(Some(&world.recipients["c1"]), world.leader().as_ref());
+        world.run(Duration::from_millis(5));
+        assert_eq!(world.reply(watch).status, 200);
+    }
+}
+
 /// From the election after the leader's pause until a write of `c1` has succeeded that was sent to the old leader.
 fn delay_after_election() -> Duration {
     let (mut world, _) = busy_cluster();

@@ -477,12 +477,7 @@ impl Cx {
         self.calls.route().demand
     }
 
-    /// Whether this client agent sends those calls to the leader.
-    pub(crate) const fn has_leader_route(&self) -> bool {
-        self.calls.route().leader.is_some()
-    }
-
-    /// Begins or ends that. The calls at the previous leader go to another server.
+    /// Sends those calls to this leader, or to none. The calls at the previous one go to another server.
     pub(crate) fn set_leader_route(&mut self, leader: Option<ServerId>) {
         self.with_calls(|calls, now, servers| calls.set_route(now, servers, leader));
     }

@@ -541,15 +541,21 @@ fn tokens_share_the_memory_of_their_large_policies() {
 /// Large writes and restores keep the disk busy.
 #[test]
 #[ignore = "needs strace, and the right to attach it: use .ci/run processes"]
-fn a_health_update_waits_for_a_busy_disk() {
+fn only_a_health_update_with_another_status_waits_for_a_busy_disk() {
     let mut server = Agent::durable();
     assert_eq!(server.put("/v1/agent/check/register", r#"{"Name":"a","TTL":"1h"}"#).status, 200);
     server.delay_flushes(Duration::from_millis(600));
-    eventually("an update takes longer than the wait for the catalog", || {
-        let (start, response) = (Instant::now(), server.put("/v1/agent/check/pass/a", ""));
+    let update = |verb: &str| {
+        let start = Instant::now();
+        let response = server.put(&format!("/v1/agent/check/{verb}/a"), "");
         assert_eq!(response.status, 200, "{}", response.text());
-        Duration::from_secs(1) < start.elapsed()
+        start.elapsed()
+    };
+    eventually("an update takes longer than the wait for the catalog", || {
+        update("fail");
+        Duration::from_secs(1) < update("pass")
     });
+    eventually("a heartbeat waits for no flush", || update("pass") < Duration::from_millis(600));
     server.end_flush_delay();
 }
 

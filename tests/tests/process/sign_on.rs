@@ -384,9 +384,7 @@ fn behind_a_proxy_only_the_browser_that_began_a_sign_in_finishes_it() {
 fn behind_proxies_with_default_settings_a_person_signs_in_at_one_provider_and_signs_out() {
     let (all, provider) = start(REDIRECT);
     let promise = json!({ "authorization_response_iss_parameter_supported": true });
-    provider
-        .web
-        .answer("200 OK", &changed(provider.document("", &json!({})), &promise).to_string());
+    let document = changed(provider.document("", &json!({})), &promise).to_string();
     let (http, jar) = (all.client.http, all.client.dir().join("cookies"));
     // `haproxy` passes the name on, and the agent takes no unknown name from a browser on its own machine.
     let proxies = [
@@ -404,6 +402,8 @@ fn behind_proxies_with_default_settings_a_person_signs_in_at_one_provider_and_si
             parse(&curl.args(options).arg(format!("{root}/{page}")).output().unwrap().stdout)
                 .unwrap()
         };
+        // The agent may have moved to the leader, which has a cache of its own.
+        provider.web.answer("200 OK", &document);
         let begun = browse("sign-on?method=sso", &[]);
         let url = begun.header("location").unwrap();
         provider.issue(url, &json!({}));

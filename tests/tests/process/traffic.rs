@@ -143,7 +143,8 @@ fn the_caller_that_polls_in_a_loop_is_first_among_twenty() {
     let all = Datacenter::start(Mode::Secure);
     let (client, is_done) = (&all.client, &AtomicBool::new(false));
     let tokens: Vec<_> = (0..20).map(|it| client.new_token(&format!("app-{it}"), READER)).collect();
-    let server = &all.servers[all.server_of_client()];
+    // So busy an agent sends its reads there.
+    let server = &all.servers[all.leader()];
     let first = |agent: &Agent, flags: &[&str]| {
         let top: Value = agent.run(&[&["top", "-format=json"], flags].concat()).parse().unwrap();
         let (caller, target) = (&top["Callers"][0], &top["Targets"][0]);

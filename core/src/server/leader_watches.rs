@@ -50,7 +50,7 @@ impl LeaderWatches {
         demand: u64,
     ) {
         self.advance(cx, consensus);
-        let since = self.places.get(&id.connection).map_or(cx.now(), |it| it.since);
+        let since = self.places.get(&id.connection).map_or_else(|| cx.now(), |it| it.since);
         self.release(cx, id.connection);
         if consensus.leads() {
             if known.is_some() {

@@ -62,7 +62,11 @@ fn fail_over(fault: Fault) -> [Duration; ROUNDS] {
         let network = Network::create(4);
         let all = Datacenter::start_at(Mode::Secure, &network.places, use_defaults);
         let follower = &all.servers[all.put_client_at_follower()];
-        sleep(Duration::from_secs(2));
+        // A busy agent sends its writes straight to the leader.
+        for _ in 0..20 {
+            assert_eq!(all.client.put("/v1/kv/a", "").status, 200);
+            sleep(Duration::from_millis(100));
+        }
         let (leader, old) = (all.leader(), follower.get("/v1/status/leader").json());
         match fault {
             Fault::Stop => all.servers[leader].signal("TERM"),

@@ -76,14 +76,14 @@ fn summarize(membership: &Membership) -> MemberSummary {
     for member in membership.lan().members().filter(|it| it.status != Status::Left) {
         let is_alive = member.status != Status::Failed;
         summary.certificates.extend(certificate(member).filter(|_| is_alive));
-        if let Some(tags) = ServerTags::of(member) {
+        if let Some(port) = ServerTags::port_of(member) {
             summary.servers.push(ServerMember {
                 name: member.name.to_string(),
-                address: SocketAddr::new(member.addr.ip(), tags.port),
+                address: SocketAddr::new(member.addr.ip(), port),
                 gossip: Some(member.addr),
                 is_alive,
-                expect: tags.expect as usize,
-                cluster: tags.cluster,
+                expect: ServerTags::expect_of(member) as usize,
+                cluster: ServerTags::cluster_of(member),
             });
         } else if !is_alive {
             summary.failed_clients.push(Arc::clone(&member.name));

@@ -59,22 +59,19 @@ impl ServerTags {
     /// Reads the tags of a member. `None`: it is a client agent.
     pub(crate) fn of(member: &Member) -> Option<Self> {
         let tag = |name: &str| member.tags.get(name).map(|it| &**it);
-        if tag("role") != Some("consul") {
-            return None;
-        }
-        let port: u16 = tag("port")?.parse().ok()?;
+        let port = Self::port_of(member)?;
         let build = tag("build").unwrap_or_default();
         Some(Self {
             address: SocketAddr::new(member.addr.ip(), port).to_string(),
             port,
             version: build.split(':').next().unwrap_or_default().to_owned(),
             format: tag("format").and_then(|it| it.parse().ok()).map_or(Format::FIRST, Format),
-            expect: tag("expect").and_then(|it| it.parse().ok()).unwrap_or_default(),
+            expect: Self::expect_of(member),
             fresh: tag("fresh").is_some(),
             leaving: tag("leaving").is_some(),
             origin: member.tags.origin(),
             recoveries: tag(RECOVERIES_TAG).and_then(|it| it.parse().ok()),
-            cluster: tag("cluster").and_then(|it| it.parse().ok()),
+            cluster: Self::cluster_of(member),
             recovered_as: tag(RECOVERED_AS_TAG).and_then(|it| it.parse().ok()),
             survived_at: tag(SURVIVED_TAG).and_then(|it| it.parse().ok()).map(Index),
             contested: tag(CONTESTED_TAG).and_then(|it| it.parse().ok()),
@@ -87,6 +84,20 @@ impl ServerTags {
             orders_writes: tag(ORDERS_WRITES_TAG).is_some(),
             settings: SettingTags::read(tag),
         })
+    }
+
+    /// The port of a member that is a server. Reading all tags takes twenty times as many lookups.
+    pub(crate) fn port_of(member: &Member) -> Option<u16> {
+        member.tags.get("role").filter(|it| &***it == "consul")?;
+        member.tags.get("port")?.parse().ok()
+    }
+
+    pub(crate) fn expect_of(member: &Member) -> u64 {
+        member.tags.get("expect").and_then(|it| it.parse().ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn cluster_of(member: &Member) -> Option<ClusterId> {
+        member.tags.get("cluster")?.parse().ok()
     }
 }
 

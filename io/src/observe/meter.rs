@@ -72,7 +72,9 @@ impl Times {
     }
 
     fn read(&self) -> Distribution {
-        let buckets = self.buckets.iter().map(|it| it.load(Ordering::Relaxed)).collect();
+        let last = self.buckets.iter().rposition(|it| it.load(Ordering::Relaxed) != 0);
+        let used = &self.buckets[..last.map_or(0, |it| it + 1)];
+        let buckets = used.iter().map(|it| it.load(Ordering::Relaxed)).collect();
         Distribution { buckets, sum: self.sum.load(Ordering::Relaxed) }
     }
 }

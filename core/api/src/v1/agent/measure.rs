@@ -138,7 +138,7 @@ pub struct DiskSpace {
 /// How often durations of each size have occurred. The error of a duration is at most 1/8.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Distribution {
-    /// By [`Distribution::bucket`]. Empty: there were no durations.
+    /// By [`Distribution::bucket`]. The empty ones at the end may be missing.
     pub buckets: Vec<u64>,
     /// The sum of all durations, in microseconds.
     pub sum: u64,

@@ -34,10 +34,13 @@ impl Default for Telemetry {
 
 impl Telemetry {
     pub(super) fn full_name(&self, name: &str) -> String {
-        if self.prefix.is_empty() { name.to_owned() } else { format!("{}.{name}", self.prefix) }
+        if self.prefix.is_empty() { name.to_owned() } else { [&self.prefix, ".", name].concat() }
     }
 
     pub(super) fn allows(&self, name: &str) -> bool {
+        if self.filters.is_empty() {
+            return self.filter_default;
+        }
         let name = self.full_name(name);
         let matching = self.filters.iter().filter(|it| name.starts_with(&it.0));
         matching.max_by_key(|it| (it.0.len(), !it.1)).map_or(self.filter_default, |it| it.1)

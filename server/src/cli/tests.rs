@@ -245,7 +245,7 @@ fn a_typo_gets_one_line_with_what_was_meant() {
         ("kv get -recursive a", 1, "Did you mean -recurse?"),
         ("members -dc=a", 1, "Did you mean -datacenter?"),
         ("members -json", 1, "Did you mean -format=json?"),
-        ("status -al", 3, "Did you mean -all?"),
+        ("status -formt=json", 3, "Did you mean -format?"),
         ("check disk -critcal=80", 3, "Did you mean -critical?"),
         ("check dsik", 3, "Did you mean \"tribune check disk\"?"),
         ("leave -json", 1, "Run \"tribune leave -help\" for a list of flags."),

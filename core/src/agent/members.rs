@@ -116,7 +116,7 @@ impl Agent {
         let Self { cx, membership, local, role: Role::Client(client), .. } = self else { return };
         let home = &mut client.home;
         let is_server = update_directory(cx, local, event, home.may_call(&event.member));
-        if ServerTags::port_of(&event.member).is_some() {
+        if ServerTags::is_server(&event.member) {
             let origin = cx.origin;
             home.on_servers_changed(cx, membership, local);
             // The first server of a cluster may already have a later generation.
@@ -144,7 +144,7 @@ impl Agent {
         home.set_generation(cx, local, generation);
         for member in membership.lan().members().filter(|it| it.status == Status::Alive) {
             let may_call = home.may_call(member);
-            if ServerTags::port_of(member).is_some()
+            if ServerTags::is_server(member)
                 && may_call != cx.directory.get(member.id.into()).is_some()
             {
                 let event = MemberEvent { member: member.clone(), change: Change::Join };

@@ -134,7 +134,7 @@ impl News {
 
     /// A member of a client agent's pool is alive. Returns whether the agent has to ask it for its evictions.
     pub(crate) fn on_member(&mut self, cx: &Cx, member: &Member, local: &mut LocalSync) -> bool {
-        let tag = |name| member.tags.get(name).filter(|_| ServerTags::port_of(member).is_some());
+        let tag = |name| member.tags.get(name).filter(|_| ServerTags::is_server(member));
         if let Some(restore) = tag(RESTORE_TAG).filter(|it| self.restore_tag.as_ref() != Some(it)) {
             self.restore_tag = Some(Arc::clone(restore));
             local.compare_with_server(cx.now());

@@ -418,8 +418,7 @@ impl Membership {
         let pool = self.pool(pool).ok().filter(|it| it.local().id != gone.id)?;
         let is_same =
             |it: &&Member| it.id == gone.id && it.name != gone.name && it.status == Status::Alive;
-        let member =
-            pool.members().filter(is_same).find(|it| ServerTags::port_of(it).is_some())?.clone();
+        let member = pool.members().filter(is_same).find(|it| ServerTags::is_server(it))?.clone();
         Some(MemberEvent { member, change: Change::Update })
     }
 
@@ -468,7 +467,7 @@ impl Membership {
         let Some(wan) = &mut self.wan else { return self.join_servers_at = Instant::NEVER };
         self.join_servers_at = now + JOIN_SERVERS_INTERVAL;
         let own = wan.addr();
-        let servers = self.lan.members().filter(|it| ServerTags::port_of(it).is_some());
+        let servers = self.lan.members().filter(|it| ServerTags::is_server(it));
         let missing = servers.filter(|it| {
             let there = wan.member(&config.wan_name(&it.name));
             it.status == Status::Alive && there.is_none_or(|it| it.status != Status::Alive)

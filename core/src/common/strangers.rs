@@ -10,7 +10,7 @@ use tribune_gossip::{Identity, Member, Status, Tags};
 use crate::common::membership::Membership;
 use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::wire::server_tags::{FOUNDED_TAG, ServerTags};
+use crate::wire::server_tags::{FOUNDED_TAG, ServerTags, has_server_role};
 
 /// By their addresses, and when each has last spoken.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Strangers(BTreeMap<SocketAddr, (Identity, Instant)>);
 
 impl Strangers {
     pub(crate) fn insert(&mut self, cx: &mut Cx, address: SocketAddr, it: Identity) {
-        let (now, is_server) = (cx.now(), is_server(&it.tags));
+        let (now, is_server) = (cx.now(), has_server_role(&it.tags));
         self.0.retain(|_, it| now < it.1 + MEMORY);
         if is_server && self.0.values().all(|known| known.0.id != it.id) {
             cx.event(Event::ForeignServer { id: it.id.into(), address: it.addr.to_string() });
@@ -63,14 +63,15 @@ impl Strangers {
             let (name, address, other) = (&it.name, it.addr.to_string(), describe(&it.tags));
             let problem =
                 format!("{node} belongs to {own}, but {name} at {address} belongs to {other}.");
-            if is_server(&it.tags) {
+            if has_server_role(&it.tags) {
                 let problem = format!("There are two clusters with different data. {problem}");
                 let advice = if is_superseded(&it.tags) { RETURN_ADVICE } else { SPLIT_ADVICE };
                 return Severity::Critical.finding("split_cluster", "", problem, advice);
             }
             Severity::Warning.finding("member_refused", &address, problem, STRANGER_ADVICE)
         };
-        let (servers, clients): (Vec<_>, Vec<_>) = strangers.partition(|it| is_server(&it.tags));
+        let (servers, clients): (Vec<_>, Vec<_>) =
+            strangers.partition(|it| has_server_role(&it.tags));
         let shown = servers.into_iter().take(1).chain(clients.into_iter().take(SHOWN_MAX));
         shown.map(finding).collect()
     }
@@ -82,10 +83,6 @@ pub(crate) fn own_servers<'a>(
 ) -> impl Iterator<Item = &'a Member> {
     let is_own = |it: &&Member| ServerTags::of(it).is_some_and(|it| it.origin == cx.origin);
     membership.lan().members().filter(|it| it.status != Status::Left).filter(is_own)
-}
-
-pub(crate) fn is_server(tags: &Tags) -> bool {
-    tags.get("role").is_some_and(|it| &**it == "consul")
 }
 
 /// The cluster of a member, with its age if the member is a server.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tribune_api::operator::READ_REPLICA_TAG;
 use tribune_base::id::{ClusterId, Index};
-use tribune_gossip::Member;
+use tribune_gossip::{Member, Tags};
 use tribune_state::Format;
 
 use super::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
@@ -86,10 +86,14 @@ impl ServerTags {
         })
     }
 
-    /// The port of a member that is a server. Reading all tags takes twenty times as many lookups.
+    /// Whether [`Self::of`] finds a server. Reading all tags takes twenty times as many lookups.
+    pub(crate) fn is_server(member: &Member) -> bool {
+        Self::port_of(member).is_some()
+    }
+
+    /// The port of a member that is a server.
     pub(crate) fn port_of(member: &Member) -> Option<u16> {
-        member.tags.get("role").filter(|it| &***it == "consul")?;
-        member.tags.get("port")?.parse().ok()
+        member.tags.get("port").filter(|_| has_server_role(&member.tags))?.parse().ok()
     }
 
     pub(crate) fn expect_of(member: &Member) -> u64 {
@@ -99,6 +103,10 @@ impl ServerTags {
     pub(crate) fn cluster_of(member: &Member) -> Option<ClusterId> {
         member.tags.get("cluster")?.parse().ok()
     }
+}
+
+pub(crate) fn has_server_role(tags: &Tags) -> bool {
+    tags.get("role").is_some_and(|it| &**it == "consul")
 }
 
 /// Why a server takes no part in its cluster.

@@ -319,7 +319,7 @@ impl Gossip {
     pub(crate) fn answering_servers(&self) -> Vec<(SocketAddr, u64)> {
         let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
         let alive = self.members().filter(|it| it.status == Status::Alive);
-        let servers: Vec<_> = alive.filter(|it| ServerTags::port_of(it).is_some()).collect();
+        let servers: Vec<_> = alive.filter(|it| ServerTags::is_server(it)).collect();
         let silent = servers.iter().filter(|it| self.pool.is_silent(&it.name)).count();
         if are_most_silent_in_gossip(servers.len(), silent) {
             return Vec::new();
@@ -360,7 +360,7 @@ impl Gossip {
     pub(super) fn coordinates(&self) -> BTreeMap<Arc<str>, NodeCoordinate> {
         let row = |it: &Member| {
             let coordinate = self.pool.coordinate_of(&it.name)?;
-            let server = ServerTags::port_of(it).is_some();
+            let server = ServerTags::is_server(it);
             let (failed, build) = (it.status == Status::Failed, it.tags.get("build").cloned());
             Some((Arc::clone(&it.name), NodeCoordinate { coordinate, server, failed, build }))
         };
@@ -564,7 +564,7 @@ impl Gossip {
     pub(crate) fn stats(&self) -> PoolStats {
         let count = |wanted: Status| self.members().filter(|it| it.status == wanted).count();
         let alive = self.members().filter(|it| it.status == Status::Alive);
-        let servers = alive.filter(|it| ServerTags::port_of(it).is_some()).count();
+        let servers = alive.filter(|it| ServerTags::is_server(it)).count();
         let [intents, events, queries] = self.pool.ltimes();
         let counters = self.pool.counters();
         PoolStats {

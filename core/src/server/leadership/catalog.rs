@@ -204,7 +204,7 @@ impl CatalogSync {
         leader: &LeaderContext<'_>,
         member: &Member,
     ) -> Option<Entry> {
-        if ServerTags::port_of(member).is_some() {
+        if ServerTags::is_server(member) {
             return None;
         }
         let rows = leader.replica.view().all();

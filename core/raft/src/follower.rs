@@ -123,6 +123,9 @@ impl Node {
         self.ask_for_end(from);
         self.commit_to(known.min(self.agreed));
         self.on_horizon(from, round, horizon);
+        if round.is_notice() {
+            return;
+        }
         let agreed = self.agreed;
         let matched = agreed.min(self.disk.durable_index());
         self.send(from, Message::HeartbeatResponse { term, round, matched, agreed });

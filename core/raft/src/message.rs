@@ -79,7 +79,7 @@ pub enum Message {
     Heartbeat {
         #[n(0)]
         term: Term,
-        /// The response repeats it.
+        /// The response repeats it. The number 0 marks a notice of the commit index, which needs no response.
         #[n(1)]
         round: Round,
         /// The leader's commit index, but not beyond what the recipient is known to have.
@@ -202,9 +202,20 @@ pub struct Round {
     /// Counts the rounds of one leader.
     #[n(0)]
     pub serial: u64,
-    /// When the round began, by the leader's clock. Other servers only return it.
+    /// When the round began, by the leader's clock.
     #[n(1)]
     pub sent: Instant,
+}
+
+impl Round {
+    /// For a heartbeat that only announces the commit index. It confirms no read and no lease.
+    pub(crate) const fn of_notice(sent: Instant) -> Self {
+        Self { serial: 0, sent }
+    }
+
+    pub(crate) const fn is_notice(self) -> bool {
+        self.serial == 0
+    }
 }
 
 impl Message {

@@ -111,9 +111,10 @@ impl Node {
                 self.outputs.push_back(Output::Send { to, message });
             }
         }
-        if leader.progress.values().any(|it| it.commit_sent < leader.urgent_commit.min(it.matched))
-        {
-            self.broadcast_heartbeat();
+        let urgent = leader.urgent_commit;
+        let lacks_commit = |it: &Progress| it.commit_sent < urgent.min(it.matched);
+        if leader.progress.values().any(lacks_commit) {
+            self.send_heartbeats(Round::of_notice(self.now), lacks_commit);
         }
         self.replicate_snapshots();
     }
@@ -129,25 +130,32 @@ impl Node {
     /// Starts a new round of heartbeats. Reads and the lease rely on its number: a follower can only have
     /// answered the round after this moment.
     pub(crate) fn broadcast_heartbeat(&mut self) -> Round {
-        let may_be_replaced = self.may_be_replaced();
         let RoleState::Leader(leader) = &mut self.role else { return Round::default() };
-        leader.round = Round { serial: leader.round.serial + 1, sent: self.now };
-        leader.send_commit_at = Instant::NEVER;
-        let (term, round, abandoned) = (self.hard_state.term, leader.round, leader.abandoned);
+        let round = Round { serial: leader.round.serial + 1, sent: self.now };
+        (leader.round, leader.send_commit_at) = (round, Instant::NEVER);
+        for progress in leader.progress.values_mut() {
+            progress.on_round_sent(round.serial);
+        }
+        if !leader.progress.is_empty() {
+            leader.heartbeat_at = self.now + self.config.heartbeat_interval;
+        }
+        self.send_heartbeats(round, |_| true);
+        round
+    }
+
+    fn send_heartbeats(&mut self, round: Round, is_recipient: impl Fn(&Progress) -> bool) {
+        let may_be_replaced = self.may_be_replaced();
+        let RoleState::Leader(leader) = &mut self.role else { return };
+        let (term, abandoned) = (self.hard_state.term, leader.abandoned);
         // Until its first entry is committed, a leader does not know how much of its log is.
         let horizon = if may_be_replaced { INDEX_MAX } else { self.commit.max(leader.term_start) };
         let lease_ms = self.config.lease_ms();
-        for (&to, progress) in &mut leader.progress {
-            progress.on_round_sent(round.serial);
+        for (&to, progress) in leader.progress.iter_mut().filter(|it| is_recipient(it.1)) {
             let commit = self.commit.min(progress.matched);
             progress.commit_sent = progress.commit_sent.max(commit);
             let message = Message::Heartbeat { term, round, commit, horizon, abandoned, lease_ms };
             self.outputs.push_back(Output::Send { to, message });
         }
-        if !leader.progress.is_empty() {
-            leader.heartbeat_at = self.now + self.config.heartbeat_interval;
-        }
-        round
     }
 
     pub(crate) fn on_appended(&mut self, from: ServerId, result: Appended) {

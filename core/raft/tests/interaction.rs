@@ -87,7 +87,7 @@ impl Cluster {
     /// * `run MS ID..`: runs these servers, isolated from the others.
     ///
     /// Requests:
-    /// * `propose ID TEXT..`, `read ID N`, `read-leased ID N`, `transfer ID [TO]`
+    /// * `propose ID TEXT..`, `read ID N`, `read-leased ID N`, `announce ID`, `transfer ID [TO]`
     /// * `change ID add-non-voter|add-voter|promote|demote|remove MEMBER`
     ///
     /// Snapshots: `saved ID TERM/INDEX [LEN]`, `piece ID TO OFFSET TEXT [done]`, `gone ID TO`,
@@ -175,6 +175,10 @@ impl Cluster {
             }
             "read-leased" => {
                 node.read_leased(now, ReadId(words[2].parse().unwrap()));
+                None
+            }
+            "announce" => {
+                node.announce_commit();
                 None
             }
             "transfer" => {

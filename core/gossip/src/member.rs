@@ -186,7 +186,8 @@ impl fmt::Display for Status {
 }
 
 impl Tags {
-    pub(crate) fn has_server_role(&self) -> bool {
+    /// Whether the member says that it is a server.
+    pub fn has_server_role(&self) -> bool {
         self.get("role").is_some_and(|it| &**it == "consul")
     }
 }

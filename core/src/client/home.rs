@@ -37,7 +37,7 @@ use crate::contract::event::Event;
 use crate::cx::Cx;
 use crate::view::render::RequestId;
 use crate::wire::pool_kind::PoolKind;
-use crate::wire::server_tags::{Halt, ServerTags, has_server_role};
+use crate::wire::server_tags::{Halt, ServerTags};
 
 /// What a client agent knows about clusters. Its own one is [`Cx::origin`].
 #[derive(Debug, Default)]
@@ -427,7 +427,7 @@ impl Home {
     fn offer(&self, join: &Join) -> Option<Tags> {
         let met = join.told.iter().filter_map(|it| self.strangers.get(it));
         let servers =
-            met.filter(|it| join.began <= it.1 && has_server_role(&it.0.tags)).map(|it| &it.0.tags);
+            met.filter(|it| join.began <= it.1 && it.0.tags.has_server_role()).map(|it| &it.0.tags);
         let is_most = |tags: &&Tags| {
             let size =
                 tags.get("expect").or_else(|| tags.get("bootstrap")).and_then(|it| it.parse().ok());
@@ -468,7 +468,7 @@ impl Home {
         address: SocketAddr,
         it: Identity,
     ) {
-        let (now, is_server) = (cx.now(), has_server_role(&it.tags));
+        let (now, is_server) = (cx.now(), it.tags.has_server_role());
         self.strangers.insert(cx, address, it);
         // Without `retry_join`, nothing else repeats a join.
         if is_server && self.joins.is_empty() && self.joined_at + JOIN_PAUSE <= now {

@@ -25,7 +25,6 @@ use crate::cx::Cx;
 use crate::cx::calls::{Errand, Origin, Target};
 use crate::wire::identity::{Incarnation, Lineage, Meeting, RaftStatus, Run};
 use crate::wire::rpc::{Call, Group, Peer, Reply, RpcError};
-use crate::wire::server_tags::has_server_role;
 
 /// This process, and what it knows of others with its id.
 #[derive(Debug)]
@@ -139,7 +138,7 @@ impl Copies {
             let waits = !self.has_run && !self.has_joined && self.awaited.insert(other);
             self.ask(cx, own, other, waits);
         } else if cx.config().server {
-            let is_server = has_server_role(&holder.tags);
+            let is_server = holder.tags.has_server_role();
             introduce(cx, (!is_server).then(|| holder.name.to_string()), holder.addr, other);
         }
     }

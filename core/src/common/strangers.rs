@@ -10,7 +10,7 @@ use tribune_gossip::{Identity, Member, Status, Tags};
 use crate::common::membership::Membership;
 use crate::contract::event::Event;
 use crate::cx::Cx;
-use crate::wire::server_tags::{FOUNDED_TAG, ServerTags, has_server_role};
+use crate::wire::server_tags::{FOUNDED_TAG, ServerTags};
 
 /// By their addresses, and when each has last spoken.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Strangers(BTreeMap<SocketAddr, (Identity, Instant)>);
 
 impl Strangers {
     pub(crate) fn insert(&mut self, cx: &mut Cx, address: SocketAddr, it: Identity) {
-        let (now, is_server) = (cx.now(), has_server_role(&it.tags));
+        let (now, is_server) = (cx.now(), it.tags.has_server_role());
         self.0.retain(|_, it| now < it.1 + MEMORY);
         if is_server && self.0.values().all(|known| known.0.id != it.id) {
             cx.event(Event::ForeignServer { id: it.id.into(), address: it.addr.to_string() });
@@ -63,7 +63,7 @@ impl Strangers {
             let (name, address, other) = (&it.name, it.addr.to_string(), describe(&it.tags));
             let problem =
                 format!("{node} belongs to {own}, but {name} at {address} belongs to {other}.");
-            if has_server_role(&it.tags) {
+            if it.tags.has_server_role() {
                 let problem = format!("There are two clusters with different data. {problem}");
                 let advice = if is_superseded(&it.tags) { RETURN_ADVICE } else { SPLIT_ADVICE };
                 return Severity::Critical.finding("split_cluster", "", problem, advice);
@@ -71,7 +71,7 @@ impl Strangers {
             Severity::Warning.finding("member_refused", &address, problem, STRANGER_ADVICE)
         };
         let (servers, clients): (Vec<_>, Vec<_>) =
-            strangers.partition(|it| has_server_role(&it.tags));
+            strangers.partition(|it| it.tags.has_server_role());
         let shown = servers.into_iter().take(1).chain(clients.into_iter().take(SHOWN_MAX));
         shown.map(finding).collect()
     }

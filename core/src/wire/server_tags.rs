@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tribune_api::operator::READ_REPLICA_TAG;
 use tribune_base::id::{ClusterId, Index};
-use tribune_gossip::{Member, Tags};
+use tribune_gossip::Member;
 use tribune_state::Format;
 
 use super::split_tags::{RECOVERY_TAG, Recovery, STANCES_TAG, Stances};
@@ -93,7 +93,7 @@ impl ServerTags {
 
     /// The port of a member that is a server.
     pub(crate) fn port_of(member: &Member) -> Option<u16> {
-        member.tags.get("port").filter(|_| has_server_role(&member.tags))?.parse().ok()
+        member.tags.get("port").filter(|_| member.tags.has_server_role())?.parse().ok()
     }
 
     pub(crate) fn expect_of(member: &Member) -> u64 {
@@ -103,10 +103,6 @@ impl ServerTags {
     pub(crate) fn cluster_of(member: &Member) -> Option<ClusterId> {
         member.tags.get("cluster")?.parse().ok()
     }
-}
-
-pub(crate) fn has_server_role(tags: &Tags) -> bool {
-    tags.get("role").is_some_and(|it| &**it == "consul")
 }
 
 /// Why a server takes no part in its cluster.

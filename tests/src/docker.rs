@@ -1,7 +1,7 @@
 //! Containers on the machine's Docker engine. A test touches only those that it has created, and removes them.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use crate::agent::scratch;
@@ -41,7 +41,7 @@ impl Docker {
     /// Makes an image of the files in `root`, with one instruction of a Dockerfile.
     pub fn import(&self, root: &Path, image: &str, instruction: &str) {
         let line = r#"tar -c -C "$0" . | docker import --change "$1" - "$2""#;
-        output(clean_command("sh").args(["-c", line]).arg(root).args([instruction, image]));
+        output(with_time_limit("sh").args(["-c", line]).arg(root).args([instruction, image]));
     }
 
     /// The full name of a container or an image of this test.
@@ -84,14 +84,21 @@ impl Drop for Docker {
             docker network ls -q --filter "name=$0" | xargs -r docker network rm
             docker volume ls -q --filter "name=$0" | xargs -r docker volume rm
             docker images --format '{{.Repository}}:{{.Tag}}' | grep -F "$0" | xargs -r docker rmi"#;
-        _ = clean_command("sh").args(["-c", script, &self.name]).output();
+        _ = with_time_limit("sh").args(["-c", script, &self.name]).stdout(Stdio::null()).status();
         _ = fs::remove_dir_all(&self.dir);
     }
 }
 
 /// Runs `docker`, which must succeed, and returns its output.
 pub fn docker(arguments: &[&str]) -> String {
-    output(clean_command("docker").args(arguments))
+    output(with_time_limit("docker").args(arguments))
+}
+
+/// Docker's client waits without end for an engine that hangs. This command ends, and says why on its standard error.
+fn with_time_limit(program: &str) -> Command {
+    let mut command = clean_command("timeout");
+    command.args(["--verbose", "--kill-after=5", "180", program]);
+    command
 }
 
 /// Runs a command, which must succeed, and returns its output without the white space at its ends.

@@ -68,7 +68,7 @@ spec:
                   matchLabels: { app: tribune-server }
       containers:
         - name: tribune
-          image: tribune:0.4.0
+          image: tribune:0.5.0
           args:
             - agent
             - -server

@@ -361,7 +361,7 @@ def reinstallation():
 def manifest():
     kubectl("create", "namespace", "old")
     kubectl("-n", "old", "create", "secret", "generic", "tribune", f"--from-literal=cluster.key={tribune('keygen')}")
-    kubectl("-n", "old", "apply", "-f", "-", input=read(f"{HERE}/kubernetes.yaml").replace("tribune:0.4.0", IMAGE))
+    kubectl("-n", "old", "apply", "-f", "-", input=read(f"{HERE}/kubernetes.yaml").replace("tribune:0.5.0", IMAGE))
     kubectl("-n", "old", "rollout", "status", "statefulset/tribune", "--timeout=3m")
 
 

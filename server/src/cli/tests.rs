@@ -532,11 +532,11 @@ fn leave_and_info_print_the_response_of_the_agent() {
 fn the_version_is_printed_as_text_or_json() {
     let commit = env!("TRIBUNE_COMMIT");
     let revision = if commit.is_empty() { String::new() } else { format!("Revision {commit}\n") };
-    let start = format!("Tribune v0.4.0\n{revision}Protocol 2 spoken by default");
+    let start = format!("Tribune v0.5.0\n{revision}Protocol 2 spoken by default");
     for line in ["version", "--version", "-v"] {
         let outcome = run(line);
         assert!(outcome.out.starts_with(&start), "{outcome:?}");
     }
-    let start = format!("{{\n   \"Version\": \"0.4.0\",\n   \"Revision\": \"{commit}\"");
+    let start = format!("{{\n   \"Version\": \"0.5.0\",\n   \"Revision\": \"{commit}\"");
     assert!(run("version -format=json").out.starts_with(&start));
 }

@@ -1,6 +1,6 @@
 //! What users can do with objects, the controls for it, and the results.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::component::note;
 use crate::frame::Frame;
@@ -110,12 +110,12 @@ impl Action {
     }
 
     /// A button that opens the question about the object of the page.
-    pub(crate) fn button(self) -> Markup {
+    pub(crate) fn button(self) -> Html {
         self.link(self.label(), &[])
     }
 
     /// A button that opens the question with these parameters.
-    pub(crate) fn link(self, label: &str, parameters: &[(&str, &str)]) -> Markup {
+    pub(crate) fn link(self, label: &str, parameters: &[(&str, &str)]) -> Html {
         let query = form_encoded(&[&[("ask", self.word())], parameters].concat());
         html! { a.button.danger[self.is_dangerous()] href={ "?" (query) } data-ask { (label) "…" } }
     }
@@ -133,7 +133,7 @@ impl Done {
     }
 
     /// The message, with a control that undoes the action.
-    pub(crate) fn note(self, undo: &Markup) -> Markup {
+    pub(crate) fn note(self, undo: &Html) -> Html {
         let class = if self == Self::Conflict { "warn" } else { "pass" };
         note(class, "status", &html! { (RESULTS[self as usize].2) (undo) })
     }
@@ -141,13 +141,13 @@ impl Done {
 
 impl Frame<'_> {
     /// The result of the form that the user has just sent.
-    pub(crate) fn result(&self) -> Markup {
+    pub(crate) fn result(&self) -> Html {
         html! { @if let Some(done) = self.done { (done.note(&html! {})) } }
     }
 
     /// The actions that the user can apply to one of the rows with these `names`. The stylesheet shows them
     /// while rows are selected, and counts those.
-    pub(crate) fn selection(&self, actions: &[Action], names: &[&str]) -> Markup {
+    pub(crate) fn selection(&self, actions: &[Action], names: &[&str]) -> Html {
         let is_allowed = |action: &&Action| names.iter().any(|it| self.allows(**action, it));
         html! {
             form.bulk #selection action="?" data-ask {
@@ -161,7 +161,7 @@ impl Frame<'_> {
 }
 
 /// The menu with the less common actions of a page.
-pub(crate) fn menu(items: &[Markup]) -> Markup {
+pub(crate) fn menu(items: &[Html]) -> Html {
     html! {
         @if !items.is_empty() {
             details.menu.right.dots #actions {
@@ -173,12 +173,12 @@ pub(crate) fn menu(items: &[Markup]) -> Markup {
 }
 
 /// The box that selects a row. `object` identifies the row in the question.
-pub(crate) fn checkbox(object: &str, name: &str) -> Markup {
+pub(crate) fn checkbox(object: &str, name: &str) -> Html {
     html! { input type="checkbox" form="selection" name="object" value=(object) aria-label={ "Select " (name) }; }
 }
 
 /// The button that opens an editor.
-pub(crate) fn edit(link: &str) -> Markup {
+pub(crate) fn edit(link: &str) -> Html {
     html! { a.button href=(link) data-edit { "Edit" kbd.only-wide.script aria-hidden="true" { "e" } } }
 }
 

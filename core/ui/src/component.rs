@@ -1,6 +1,6 @@
 //! Parts that several pages share.
 
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use tribune_base::time::{Duration, WallTime};
 
 use crate::health::Health;
@@ -17,7 +17,7 @@ pub struct Problem<'a> {
 }
 
 impl Problem<'_> {
-    fn text(&self) -> Markup {
+    fn text(&self) -> Html {
         html! {
             (first_names(&self.places))
             @if self.health == Health::Maintenance {
@@ -32,14 +32,14 @@ impl Problem<'_> {
     }
 
     /// The note above a list of which `count` services have this problem.
-    pub(crate) fn note(&self, count: usize) -> Markup {
+    pub(crate) fn note(&self, count: usize) -> Html {
         let text = html! { b { "For " (count) " services on this page: " } (self.text()) };
         note(self.health.min(Health::Warning).class(), "note", &text)
     }
 }
 
 /// A button that copies `text`. `what` names it for screen readers.
-pub(crate) fn copy(text: &str, what: &str) -> Markup {
+pub(crate) fn copy(text: &str, what: &str) -> Html {
     html! {
         button.copy.script type="button" data-copy=(text) aria-label={ "Copy " (what) } {
             i.icon.i-copy {}
@@ -48,7 +48,7 @@ pub(crate) fn copy(text: &str, what: &str) -> Markup {
 }
 
 /// The indicator of live updates, which the script maintains. The server reports each change.
-pub(crate) fn live() -> Markup {
+pub(crate) fn live() -> Html {
     html! {
         span.live.script title="This page updates itself" {
             "Live " span.only-wide data-index {}
@@ -58,7 +58,7 @@ pub(crate) fn live() -> Markup {
 
 /// As [`live`], for a page that the script requests every few seconds, because its content changes all the
 /// time.
-pub(crate) fn live_every(seconds: u32) -> Markup {
+pub(crate) fn live_every(seconds: u32) -> Html {
     html! {
         span.live.script title="This page updates itself" data-every=(seconds) {
             "Live " span.only-wide { "· every " (seconds) " s" }
@@ -67,7 +67,7 @@ pub(crate) fn live_every(seconds: u32) -> Markup {
 }
 
 /// The rows with the causes of an object's problems, in a table with `columns` columns.
-pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
+pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Html {
     html! {
         @for problem in problems.iter().take(PROBLEMS_MAX) {
             tr.why.w[problem.health == Health::Warning] {
@@ -88,7 +88,7 @@ pub(crate) fn shortened(output: &str, count: usize) -> &str {
 }
 
 /// A text that was written for a terminal. Its parts between backticks are code.
-pub(crate) fn with_code(text: &str) -> Markup {
+pub(crate) fn with_code(text: &str) -> Html {
     let is_paired = text.matches('`').count().is_multiple_of(2);
     html! {
         @if is_paired {
@@ -100,7 +100,7 @@ pub(crate) fn with_code(text: &str) -> Markup {
 }
 
 /// The first names of a list, and the number of the others.
-fn first_names(names: &[&str]) -> Markup {
+fn first_names(names: &[&str]) -> Html {
     let shown = &names[..names.len().min(NAMES_MAX)];
     html! {
         (shown.join(", "))
@@ -109,30 +109,30 @@ fn first_names(names: &[&str]) -> Markup {
 }
 
 /// A time, of which the script shows the age: `4 min`.
-pub(crate) fn time(at: Option<WallTime>) -> Markup {
+pub(crate) fn time(at: Option<WallTime>) -> Html {
     html! { @if let Some(at) = at { (time_element(at, false)) } }
 }
 
 /// A time in a sentence: `4 min ago`.
-pub(crate) fn ago(at: WallTime) -> Markup {
+pub(crate) fn ago(at: WallTime) -> Html {
     time_element(at, true)
 }
 
-fn time_element(at: WallTime, is_ago: bool) -> Markup {
+fn time_element(at: WallTime, is_ago: bool) -> Html {
     let text = at.to_string();
     // Without the script, the date and the minute: `2026-05-12 13:58`.
     html! { time datetime=(text) data-ago[is_ago] { (text[..16].replace('T', " ")) } }
 }
 
 /// The heading of a page about one object: breadcrumbs, the title, and buttons for actions.
-pub(crate) fn heading(breadcrumbs: &Markup, title: &Markup, actions: &Markup) -> Markup {
+pub(crate) fn heading(breadcrumbs: &Html, title: &Html, actions: &Html) -> Html {
     html! {
         div.top { p.crumbs { (breadcrumbs) } h1 { (title) } div.end { (actions) } }
     }
 }
 
 /// A message with a symbol. `class` is that of a [`Health`], and `role` is `alert` or `status`.
-pub(crate) fn note(class: &str, role: &str, text: &Markup) -> Markup {
+pub(crate) fn note(class: &str, role: &str, text: &Html) -> Html {
     html! {
         div class={ "note " (class) } role=(role) {
             span class={ "s " (class) } aria-hidden="true" {}
@@ -142,12 +142,12 @@ pub(crate) fn note(class: &str, role: &str, text: &Markup) -> Markup {
 }
 
 /// A field of a form that the user does not see.
-pub(crate) fn hidden(name: &str, value: impl Render) -> Markup {
+pub(crate) fn hidden(name: &str, value: impl ToHtml) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
 /// A part of a page with a heading.
-pub(crate) fn section(id: &str, title: &str, content: &Markup) -> Markup {
+pub(crate) fn section(id: &str, title: &str, content: &Html) -> Html {
     html! { section aria-labelledby=(id) { h2 id=(id) { (title) } (content) } }
 }
 

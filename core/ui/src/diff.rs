@@ -1,11 +1,11 @@
 //! The difference between two texts.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use similar::{ChangeTag, TextDiff};
 
 /// The number of changed lines between two texts, and these lines with one line before and after. `None`: the
 /// texts are too long to be compared.
-pub(crate) fn difference(old: &str, new: &str) -> Option<(usize, Markup)> {
+pub(crate) fn difference(old: &str, new: &str) -> Option<(usize, Html)> {
     if LINES_MAX < old.lines().count() + new.lines().count() {
         return None;
     }
@@ -41,7 +41,7 @@ pub(crate) fn difference(old: &str, new: &str) -> Option<(usize, Markup)> {
 }
 
 /// The first lines that differ between two texts. `None`: they are too long for a list of many changes.
-pub(crate) fn summary(old: &str, new: &str) -> Option<Markup> {
+pub(crate) fn summary(old: &str, new: &str) -> Option<Html> {
     if SUMMARY_LEN_MAX < old.len() + new.len()
         || LINES_MAX / 8 < old.lines().count() + new.lines().count()
     {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use tribune_acl::Permissions;
 use tribune_base::time::{Duration, WallTime};
 
@@ -182,7 +182,7 @@ impl Section {
 
 impl Frame<'_> {
     /// The document with `content` as its main part.
-    pub(crate) fn document(&self, title: &str, content: &Markup) -> Markup {
+    pub(crate) fn document(&self, title: &str, content: &Html) -> Html {
         let body = html! {
             body {
                 a.skip href="#main" { "Skip to the page" }
@@ -198,7 +198,7 @@ impl Frame<'_> {
         document(&self.links, &format!("{title} · {}", self.datacenter), &body)
     }
 
-    fn navigation(&self) -> Markup {
+    fn navigation(&self) -> Html {
         html! {
             a.brand href=(self.links.section(Section::Status)) aria-label="Tribune" {
                 i.icon.i-mark {} span { "Tribune" }
@@ -253,7 +253,7 @@ impl Frame<'_> {
     }
 
     /// The note above the content if the leader does not respond.
-    fn unconfirmed(&self) -> Markup {
+    fn unconfirmed(&self) -> Html {
         html! {
             p.note.crit role="status" data-unconfirmed {
                 span.s.crit aria-hidden="true" {}
@@ -272,7 +272,7 @@ impl Frame<'_> {
     }
 
     /// The note above the content while services have a mass failure.
-    fn mass_failure_note(&self) -> Markup {
+    fn mass_failure_note(&self) -> Html {
         let Some((_, are_kept)) = self.mass_failures.first() else { return html! {} };
         let names: Vec<_> = self.mass_failures.iter().map(|it| it.0).collect();
         html! {
@@ -289,7 +289,7 @@ impl Frame<'_> {
     }
 
     /// The note above the content while services fail open.
-    fn fail_open_note(&self) -> Markup {
+    fn fail_open_note(&self) -> Html {
         html! {
             @if !self.failing_open.is_empty() {
                 p.note.crit role="status" {
@@ -304,7 +304,7 @@ impl Frame<'_> {
     }
 
     /// Links to the first services, and the number of the others.
-    fn service_links(&self, names: &[&str]) -> Markup {
+    fn service_links(&self, names: &[&str]) -> Html {
         let (named, others) = names.split_at(names.len().min(5));
         html! {
             @for (n, name) in named.iter().enumerate() {
@@ -315,7 +315,7 @@ impl Frame<'_> {
         }
     }
 
-    fn datacenter_menu(&self) -> Markup {
+    fn datacenter_menu(&self) -> Html {
         html! {
             details.menu {
                 summary aria-label={ "Datacenter " (self.datacenter) ", change" } {
@@ -346,7 +346,7 @@ impl Frame<'_> {
 }
 
 /// The document with this element `body`.
-pub(crate) fn document(links: &Links, title: &str, body: &Markup) -> Markup {
+pub(crate) fn document(links: &Links, title: &str, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {

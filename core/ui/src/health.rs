@@ -1,6 +1,6 @@
 //! The health of services, instances and nodes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The health of an object, ordered from the best to the one that needs most attention.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -59,7 +59,7 @@ impl Health {
     }
 
     /// A symbol that differs in colour and shape, with its meaning for screen readers.
-    pub(crate) fn symbol(self) -> Markup {
+    pub(crate) fn symbol(self) -> Html {
         let label = if self == Self::Maintenance { "in maintenance" } else { self.word() };
         html! { span class={ "s " (self.class()) } role="img" aria-label=(label) {} }
     }

@@ -1,6 +1,6 @@
 //! Syntax highlighting for the values of keys. `assets/ui.js` does the same while the user types.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The syntax of a value.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -44,7 +44,7 @@ impl Syntax {
 }
 
 /// A text in colour, with the numbers of its lines. `label` names it for screen readers.
-pub(crate) fn listing(label: &str, text: &str, syntax: Syntax) -> Markup {
+pub(crate) fn listing(label: &str, text: &str, syntax: Syntax) -> Html {
     html! {
         figure.code aria-label={ (label) ", " (syntax.name()) } {
             pre.lines aria-hidden="true" { @for n in 1..=text.lines().count().max(1) { (n) "\n" } }
@@ -54,7 +54,7 @@ pub(crate) fn listing(label: &str, text: &str, syntax: Syntax) -> Markup {
 }
 
 /// The text with its tokens in colour.
-pub(crate) fn highlight(text: &str, syntax: Syntax) -> Markup {
+pub(crate) fn highlight(text: &str, syntax: Syntax) -> Html {
     if syntax == Syntax::Text {
         return html! { (text) };
     }

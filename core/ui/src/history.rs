@@ -1,6 +1,6 @@
 //! The history of an object's health.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::time::WallTime;
 
 use crate::component::{ago, section};
@@ -34,7 +34,7 @@ pub struct Event<'a> {
 
 /// The periods of the last 24 hours. They are drawn in minutes since 1970, and the script moves the visible
 /// part, so that the page does not change when only time passes.
-pub(crate) fn day(periods: &[Period]) -> Markup {
+pub(crate) fn day(periods: &[Period]) -> Html {
     let minute = |it: WallTime| it.0 / 60_000;
     let (since, periods) = match periods {
         [Period { health: Health::Passing, start, .. }, rest @ ..] => (minute(*start), rest),
@@ -60,7 +60,7 @@ pub(crate) fn day(periods: &[Period]) -> Markup {
 }
 
 /// The newest changes, the newest first.
-pub(crate) fn log(title: &str, events: &[Event<'_>]) -> Markup {
+pub(crate) fn log(title: &str, events: &[Event<'_>]) -> Html {
     let list = html! {
         ol.log {
             @for event in events {

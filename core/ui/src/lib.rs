@@ -57,7 +57,7 @@ pub trait Page {
     fn title(&self) -> &str;
 
     /// The content of the page.
-    fn content(&self) -> maud::Markup;
+    fn content(&self) -> maud::Html;
 }
 
 /// Renders the complete document.

@@ -1,6 +1,6 @@
 //! Lists of objects: which rows are shown, and in which order.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::component::note;
 use crate::health::Health;
@@ -66,13 +66,13 @@ impl List {
     }
 
     /// A tag that filters the list by itself.
-    pub(crate) fn tag(&self, tag: &str) -> Markup {
+    pub(crate) fn tag(&self, tag: &str) -> Html {
         let link = self.link(|it| (it.filter, it.page) = (tag.to_owned(), 0));
         html! { a.tag href=(link) { (tag) } " " }
     }
 
     /// The head of a column that sorts the list. The link of the current order restores the default.
-    pub(crate) fn column(&self, name: &str, order: Order) -> Markup {
+    pub(crate) fn column(&self, name: &str, order: Order) -> Html {
         // The column with the names is also the current one in the default order.
         let is_current = self.order == order || order == Order::Name && self.order == Order::Health;
         let next = if self.order == order { Order::Health } else { order };
@@ -89,7 +89,7 @@ impl List {
     }
 
     /// The field for the filter. `hint` says what the user can type.
-    pub(crate) fn input(&self, what: &str, hint: &str) -> Markup {
+    pub(crate) fn input(&self, what: &str, hint: &str) -> Html {
         html! {
             div.box {
                 i.icon.i-search {}
@@ -101,7 +101,7 @@ impl List {
     }
 
     /// The controls above the list. `counts` are the rows that match the filter.
-    pub(crate) fn controls(&self, counts: Counts, what: &str, hint: &str) -> Markup {
+    pub(crate) fn controls(&self, counts: Counts, what: &str, hint: &str) -> Html {
         // Few lists contain objects that start or are in maintenance.
         let is_usual = |it: &Health| {
             ![Health::Maintenance, Health::Starting].contains(it) || counts.of(*it) != 0
@@ -138,12 +138,12 @@ impl List {
 
     /// The links to the other pages of the list. `total` is the number of rows on all pages, and `what`
     /// the name of one.
-    pub(crate) fn pager(&self, total: usize, what: &str) -> Markup {
+    pub(crate) fn pager(&self, total: usize, what: &str) -> Html {
         self.pager_with(total, what, "")
     }
 
     /// Like [`pager`](Self::pager). Each link ends with `parameters`.
-    pub(crate) fn pager_with(&self, total: usize, what: &str, parameters: &str) -> Markup {
+    pub(crate) fn pager_with(&self, total: usize, what: &str, parameters: &str) -> Html {
         let first = self.page * Self::PAGE_LEN;
         let last = (first + Self::PAGE_LEN).min(total);
         html! {
@@ -166,14 +166,14 @@ impl List {
     }
 
     /// The text of an empty list if other parameters would show rows.
-    pub(crate) fn no_match(&self, what: &str) -> Markup {
+    pub(crate) fn no_match(&self, what: &str) -> Html {
         let all = self.link(|it| *it = Self { order: it.order, ..Self::default() });
         html! { p.empty { "Nothing here matches. " a href=(all) { "Show all " (what) } } }
     }
 }
 
 /// The note above a list whose filter is not an expression. `why` is a sentence.
-pub(crate) fn invalid_filter(why: &str) -> Markup {
+pub(crate) fn invalid_filter(why: &str) -> Html {
     let text = html! { b { "Not an expression. " } (why) " The list is not filtered." };
     note("crit", "alert", &text)
 }
@@ -224,7 +224,7 @@ impl Counts {
     }
 
     /// What stands beside the name of that service.
-    pub(crate) fn service_label(self) -> Markup {
+    pub(crate) fn service_label(self) -> Html {
         match self.of_service() {
             Health::Critical => html! { " " span.tag.crit-ink { "down" } },
             Health::Warning => html! { " " span.tag.warn-ink { "degraded" } },
@@ -240,7 +240,7 @@ impl Counts {
     }
 
     /// The share of passing objects, and one bar for each object, the worst first.
-    pub(crate) fn bars(self) -> Markup {
+    pub(crate) fn bars(self) -> Html {
         let all = Health::ALL.into_iter().flat_map(|it| std::iter::repeat_n(it, self.of(it)));
         let class = |it: Health| (it != Health::Passing).then_some(it.letter());
         html! {

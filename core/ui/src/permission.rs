@@ -1,7 +1,7 @@
 //! Which pages and actions the user's token permits. This only selects the controls that a page shows: the
 //! request behind each control is checked like any other.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::{Access, Resource};
 
 use crate::action::Action;
@@ -43,12 +43,12 @@ impl Frame<'_> {
     }
 
     /// The buttons for those `actions` that the user can apply to the object `name`.
-    pub(crate) fn buttons(&self, actions: &[Action], name: impl AsRef<[u8]>) -> Vec<Markup> {
+    pub(crate) fn buttons(&self, actions: &[Action], name: impl AsRef<[u8]>) -> Vec<Html> {
         actions.iter().filter(|it| self.allows(**it, &name)).map(|it| it.button()).collect()
     }
 
     /// The text of an empty list. It is `usual`, unless the token may be the reason.
-    pub(crate) fn empty(&self, usual: Markup) -> Markup {
+    pub(crate) fn empty(&self, usual: Html) -> Html {
         let resources = self.section.resources();
         if self.permissions.reads_all(resources) {
             return usual;

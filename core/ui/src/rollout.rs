@@ -1,6 +1,6 @@
 //! The notes about halted rollouts, which stand above each page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
 
@@ -28,7 +28,7 @@ impl HaltedRollout {
     /// The value of the field `do` in the form that resumes a rollout. Any page takes that form.
     pub const RESUME: &'static str = "resume-rollout";
 
-    fn note(&self, frame: &Frame<'_>) -> Markup {
+    fn note(&self, frame: &Frame<'_>) -> Html {
         let may_resume = self.records.iter().all(|it| frame.may_write(Resource::Key, &it.0));
         let text = html! {
             b { "The rollout of " (self.application) " is halted. " }
@@ -50,7 +50,7 @@ impl HaltedRollout {
     }
 }
 
-pub(crate) fn notes(rollouts: &[HaltedRollout], frame: &Frame<'_>) -> Markup {
+pub(crate) fn notes(rollouts: &[HaltedRollout], frame: &Frame<'_>) -> Html {
     let (shown, others) = rollouts.split_at(rollouts.len().min(NOTES_MAX));
     html! {
         @for rollout in shown { (rollout.note(frame)) }

@@ -4,7 +4,7 @@
 //! last known state, like the page. All users get the same HTML, so the script puts the address of the page into the
 //! marked elements.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::text::shell_word;
 
 use crate::frame::Frame;
@@ -13,7 +13,7 @@ use crate::link::segment;
 /// A command, and its name in the footer.
 pub(crate) struct ShellCommand {
     pub(crate) label: &'static str,
-    pub(crate) line: Markup,
+    pub(crate) line: Html,
 }
 
 impl Frame<'_> {
@@ -59,7 +59,7 @@ impl Frame<'_> {
     }
 
     /// The footer of a page.
-    pub(crate) fn terminal(&self, commands: &[ShellCommand]) -> Markup {
+    pub(crate) fn terminal(&self, commands: &[ShellCommand]) -> Html {
         html! {
             @if !commands.is_empty() {
                 footer.shell aria-label="The same from a terminal" {
@@ -92,12 +92,12 @@ pub(crate) fn dig(name: &str) -> ShellCommand {
 }
 
 /// The first command for a page that is empty.
-pub(crate) fn example(command: &ShellCommand) -> Markup {
+pub(crate) fn example(command: &ShellCommand) -> Html {
     html! { pre.block tabindex="0" { code { (command.line) } } }
 }
 
 const DNS: &str = "DNS";
 
-fn program(command: &str) -> Markup {
+fn program(command: &str) -> Html {
     html! { "tribune " (command) span data-address-flag {} }
 }

@@ -1,6 +1,6 @@
 //! The HTML that depends on the user. The agent of the browser renders it, and no cache contains it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::component::{copy, note};
 use crate::frame::document;
@@ -25,12 +25,12 @@ pub struct Provider<'a> {
 }
 
 /// The place of the user's controls in a shared page. Texts are escaped, so none can look like it.
-pub(crate) fn controls_slot() -> Markup {
+pub(crate) fn controls_slot() -> Html {
     html! { template data-user {} }
 }
 
 /// The place of the mark that the token with this accessor is the user's.
-pub(crate) fn token_slot(accessor: &str) -> Markup {
+pub(crate) fn token_slot(accessor: &str) -> Html {
     html! { template data-token=(accessor) {} }
 }
 
@@ -80,7 +80,7 @@ pub fn sign_in(datacenter: &str, next: &str, error: Option<&str>) -> String {
     card(&links, &title, &content, &footer)
 }
 
-fn providers_slot() -> Markup {
+fn providers_slot() -> Html {
     html! { template data-providers {} }
 }
 
@@ -114,7 +114,7 @@ pub fn secret(links: &Links, secret: Option<&str>, next: &str) -> String {
 }
 
 /// A page without navigation.
-fn card(links: &Links, title: &str, content: &Markup, footer: &Markup) -> String {
+fn card(links: &Links, title: &str, content: &Html, footer: &Html) -> String {
     let body = html! {
         body.alone {
             main.card #main { i.icon.i-mark {} h1 { (title) } (content) }

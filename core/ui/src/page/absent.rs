@@ -1,6 +1,6 @@
 //! The page about an object that does not exist.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Page;
 use crate::component::live;
@@ -29,7 +29,7 @@ impl Page for Absent<'_> {
         &self.title
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { (self.title) } div.end { (live()) } }
             (self.frame.result())

@@ -1,6 +1,6 @@
 //! What the pages about access control share, and the form for its objects.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use tribune_base::time::WallTime;
 
 use super::Field;
@@ -90,7 +90,7 @@ impl AclKind {
         self.name().replace(' ', "-")
     }
 
-    pub(super) fn breadcrumbs(self, frame: &Frame<'_>) -> Markup {
+    pub(super) fn breadcrumbs(self, frame: &Frame<'_>) -> Html {
         html! {
             a href=(frame.links.section(Section::Access)) { "Access" } " / "
             a href=(frame.links.acl_list(self)) { (self.title()) } " / "
@@ -98,9 +98,9 @@ impl AclKind {
     }
 }
 
-impl Render for Fact {
-    fn render(&self) -> Markup {
-        html! {
+impl ToHtml for Fact {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(html! {
             @match self {
                 Self::Text(text) => (text),
                 Self::Id(id) => { code title=(id) { (id.split('-').next().unwrap_or(id)) } " " (copy(id, "id")) }
@@ -112,7 +112,7 @@ impl Render for Fact {
                     }
                 },
             }
-        }
+        });
     }
 }
 
@@ -125,7 +125,7 @@ impl Page for AclEditor<'_> {
         &self.title
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let focused = self.fields.iter().position(|it| matches!(it, Field::Text { .. }));
         html! {
             (heading(&self.kind.breadcrumbs(&self.frame), &html! { (self.title) }, &html! {}))
@@ -150,7 +150,7 @@ impl Page for AclOff<'_> {
         "Access"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Access" } }
             div.empty {

@@ -1,6 +1,6 @@
 //! The lists of tokens, policies, roles, auth methods and binding rules.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 
 use super::acl::{AclKind, Fact, KINDS};
@@ -49,7 +49,7 @@ impl Page for AclList<'_> {
         self.kind.title()
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let (kind, links, plural) = (self.kind, &self.frame.links, self.title().to_lowercase());
         html! {
             div.top {
@@ -82,7 +82,7 @@ impl Page for AclList<'_> {
 }
 
 impl AclList<'_> {
-    fn table(&self, first: &AclRow) -> Markup {
+    fn table(&self, first: &AclRow) -> Html {
         html! {
             table {
                 thead {
@@ -99,7 +99,7 @@ impl AclList<'_> {
         }
     }
 
-    fn row(&self, row: &AclRow) -> Markup {
+    fn row(&self, row: &AclRow) -> Html {
         let may_delete = !row.is_built_in && self.frame.may_write(Resource::Acl, "");
         html! {
             tbody id={ "a-" (segment(&row.id)) } {

@@ -1,6 +1,6 @@
 //! One token, policy, role, auth method or binding rule, and the test of its access.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::{Access, Resource, Rules, Scope};
 
 use super::AclRow;
@@ -99,7 +99,7 @@ impl Page for AclObject<'_> {
         &self.row.name
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let (word, id) = (self.kind.word(), &self.row.id);
         let flag = if self.kind == AclKind::AuthMethod { "name" } else { "id" };
         let title = html! { (self.row.name) @if self.kind == AclKind::Token { (token_slot(id)) } };
@@ -134,7 +134,7 @@ impl Page for AclObject<'_> {
 }
 
 impl AclObject<'_> {
-    fn actions(&self) -> Markup {
+    fn actions(&self) -> Html {
         let list = self.frame.links.acl_list(self.kind);
         let mut items =
             vec![html! { a href={ (list) "/create?from=" (segment(&self.row.id)) } { "Clone" } }];
@@ -150,7 +150,7 @@ impl AclObject<'_> {
         }
     }
 
-    fn test(&self) -> Markup {
+    fn test(&self) -> Html {
         let test = self.test.as_ref().map(|it| it.0);
         html! {
             form.form action="#test" {
@@ -178,7 +178,7 @@ impl AclObject<'_> {
 }
 
 /// The rules in words.
-fn summary(rules: &Rules, default: Access) -> Markup {
+fn summary(rules: &Rules, default: Access) -> Html {
     html! {
         dl.list {
             @for (resource, title, _) in RESOURCES.into_iter().filter(|it| rules.of(it.0).next().is_some()) {

@@ -1,6 +1,6 @@
 //! The servers of a datacenter, its agents, and the other datacenters.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
@@ -130,7 +130,7 @@ impl Page for Cluster<'_> {
         "Cluster"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Cluster " (self.frame.datacenter) } div.end { (self.actions()) } }
             (self.frame.result())
@@ -168,7 +168,7 @@ impl Cluster<'_> {
         ]
     }
 
-    fn actions(&self) -> Markup {
+    fn actions(&self) -> Html {
         let actions = [Action::Transfer, Action::Autopilot, Action::RemoveServer];
         let name = segment(self.frame.datacenter);
         html! {
@@ -181,12 +181,12 @@ impl Cluster<'_> {
     }
 
     /// What an election needs.
-    fn quorum(&self) -> Markup {
+    fn quorum(&self) -> Html {
         html! { p { "An election needs " (self.voters / 2 + 1) " of the " (self.voters) " voters." } }
     }
 
     /// Whether the cluster survives the loss of a server.
-    fn summary(&self) -> Markup {
+    fn summary(&self) -> Html {
         let class = match (self.is_healthy, self.tolerance) {
             (true, 1..) => "pass",
             (true, 0) | (false, _) => "warn",
@@ -207,7 +207,7 @@ impl Cluster<'_> {
         note(class, "status", &text)
     }
 
-    fn problems(&self) -> Markup {
+    fn problems(&self) -> Html {
         html! {
             @for it in &self.problems {
                 @let class = if it.is_critical { "crit" } else { "warn" };
@@ -216,7 +216,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn servers(&self) -> Markup {
+    fn servers(&self) -> Html {
         html! {
             table {
                 thead {
@@ -236,7 +236,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn server(&self, server: &Server<'_>) -> Markup {
+    fn server(&self, server: &Server<'_>) -> Html {
         // Only a leader knows the logs of other servers.
         let is_known = !self.frame.is_unconfirmed || server.name == self.frame.server;
         let health = if server.is_healthy { Health::Passing } else { Health::Critical };
@@ -262,7 +262,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn log(&self) -> Markup {
+    fn log(&self) -> Html {
         let RaftLog { term, first, commit, snapshot } = self.log;
         html! {
             dl.list {
@@ -273,7 +273,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn agents(&self) -> Markup {
+    fn agents(&self) -> Html {
         let Agents { alive, failed, left, is_encrypted } = self.agents;
         let squares = [(Some("c"), failed), (None, alive), (Some("n"), left)];
         let squares =
@@ -294,7 +294,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn leaders(&self) -> Markup {
+    fn leaders(&self) -> Html {
         html! {
             ol.log {
                 @for it in &self.leaders {
@@ -313,7 +313,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn replication(&self) -> Markup {
+    fn replication(&self) -> Html {
         html! {
             dl.list {
                 @for it in &self.replication {

@@ -1,7 +1,7 @@
 //! The consumers of a service or a folder. A server has to ask the agents for them, so they are a page of their own. The
 //! script includes it in the page of their subject.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::{Access, Resource};
 
 use crate::Page;
@@ -52,7 +52,7 @@ impl Page for Consumers<'_> {
         "Used by"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let links = &self.frame.links;
         let link = if self.frame.section == Section::Keys {
             links.key(self.name.as_bytes())
@@ -71,7 +71,7 @@ impl Page for Consumers<'_> {
 }
 
 impl ConsumerList {
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             @if !self.rows.is_empty() {
                 table.consumers {
@@ -92,7 +92,7 @@ impl ConsumerList {
 }
 
 impl Consumer {
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             tbody {
                 tr {
@@ -109,16 +109,16 @@ impl Consumer {
 }
 
 /// The place of the consumers in the page of their subject. The script asks for them unless the fleet is large.
-pub(super) fn in_page(frame: &Frame<'_>) -> Markup {
+pub(super) fn in_page(frame: &Frame<'_>) -> Html {
     section("used", "Used by", &included(frame, "?consumers=auto"))
 }
 
 /// The same in the question before a deletion. There the script always asks.
-pub(super) fn in_question(frame: &Frame<'_>) -> Markup {
+pub(super) fn in_question(frame: &Frame<'_>) -> Html {
     html! { h2 { "Still read by" } (included(frame, "?consumers")) }
 }
 
-fn included(frame: &Frame<'_>, url: &str) -> Markup {
+fn included(frame: &Frame<'_>, url: &str) -> Html {
     html! {
         @if frame.permissions.access(Resource::Operator, b"") < Access::Read {
             p.soft { "Unknown. Only a token with " code { "operator:read" } " sees the callers." }
@@ -128,7 +128,7 @@ fn included(frame: &Frame<'_>, url: &str) -> Markup {
     }
 }
 
-fn ask_link(label: &str) -> Markup {
+fn ask_link(label: &str) -> Html {
     html! { p.ask { a.button href="?consumers" { (label) } } }
 }
 

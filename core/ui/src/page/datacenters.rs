@@ -1,6 +1,6 @@
 //! The datacenters with their servers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Page;
 use crate::component::{ago, live_every, milliseconds, note};
@@ -24,7 +24,7 @@ impl Page for Datacenters<'_> {
         "Datacenters"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Datacenters" } div.end { (live_every(2)) } }
             @if let Some(name) = self.unreachable { (self.failure(name)) }
@@ -45,7 +45,7 @@ impl Page for Datacenters<'_> {
 }
 
 impl Datacenters<'_> {
-    fn failure(&self, name: &str) -> Markup {
+    fn failure(&self, name: &str) -> Html {
         let own = self.frame.datacenter;
         let text = html! {
             @if let Some(it) = self.frame.datacenters.iter().find(|it| it.name == name) {
@@ -61,7 +61,7 @@ impl Datacenters<'_> {
 }
 
 /// The datacenters, if wanted with a row for each of their servers.
-pub(super) fn table(frame: &Frame<'_>, with_servers: bool) -> Markup {
+pub(super) fn table(frame: &Frame<'_>, with_servers: bool) -> Html {
     html! {
         table {
             thead { tr { th { "Datacenter" } th { "Servers" } th.r { "Round trip" } } }
@@ -85,7 +85,7 @@ pub(super) fn table(frame: &Frame<'_>, with_servers: bool) -> Markup {
     }
 }
 
-fn servers(datacenter: &Datacenter<'_>) -> Markup {
+fn servers(datacenter: &Datacenter<'_>) -> Html {
     html! {
         @for server in datacenter.servers.iter().filter(|it| !it.name.is_empty()) {
             tr.why {

@@ -1,6 +1,6 @@
 //! The editor of a value.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
@@ -34,7 +34,7 @@ pub struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>) -> Html {
         let links = &page.frame.links;
         html! {
             form method="post" action=(links.key(page.key)) data-editor {
@@ -71,7 +71,7 @@ impl Editor<'_> {
         }
     }
 
-    fn buttons(&self, page: &Keys<'_>) -> Markup {
+    fn buttons(&self, page: &Keys<'_>) -> Html {
         html! {
             section.form #buttons aria-label="Actions" {
                 div.row {
@@ -86,7 +86,7 @@ impl Editor<'_> {
     }
 
     /// The part that the script updates after each input: errors and changed lines.
-    fn review(&self) -> Markup {
+    fn review(&self) -> Html {
         let changes = difference(self.stored.unwrap_or_default(), self.text);
         html! {
             p.verdict #verdict role="status" {
@@ -113,7 +113,7 @@ impl Editor<'_> {
         }
     }
 
-    fn conflict(&self) -> Markup {
+    fn conflict(&self) -> Html {
         let what = if self.stored.is_some() { "changed" } else { "deleted" };
         html! {
             p.note.warn role="alert" {

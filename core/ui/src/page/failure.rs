@@ -1,6 +1,6 @@
 //! The page for a request that has failed.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Page;
 use crate::component::{hidden, note};
@@ -36,7 +36,7 @@ impl Page for Failure<'_> {
         }
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { (self.title()) } }
             (note("crit", "alert", &html! { @for line in self.text.lines() { p { (line) } } }))
@@ -57,7 +57,7 @@ impl Page for Failure<'_> {
 }
 
 impl Failure<'_> {
-    fn form(&self) -> Markup {
+    fn form(&self) -> Html {
         html! {
             form.form.again method="post" {
                 @for (name, value) in &self.fields {

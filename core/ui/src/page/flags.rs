@@ -1,6 +1,6 @@
 //! The feature flags of a set.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
@@ -109,7 +109,7 @@ impl FlagKind {
         }
     }
 
-    fn description(&self) -> Markup {
+    fn description(&self) -> Html {
         let symbol = match (self, self.is_on()) {
             (Self::Broken(_), _) => "s crit",
             (_, Some(false)) => "s none",
@@ -140,7 +140,7 @@ impl Page for Flags<'_> {
         "Flags"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let (links, folder) =
             (&self.frame.links, format!("flags/{}", String::from_utf8_lossy(self.set)));
         html! {
@@ -183,7 +183,7 @@ impl Flags<'_> {
         [self.frame.curl_with(&options, &target), self.frame.cli("kv get -recurse", &[], &[folder])]
     }
 
-    fn heading(&self) -> Markup {
+    fn heading(&self) -> Html {
         let may_create = self.frame.allows(Action::CreateKey, [b"flags/", self.set].concat());
         let actions =
             html! { (live_every(2)) @if may_create { (Action::CreateKey.link("New flag", &[])) } };
@@ -200,7 +200,7 @@ impl Flags<'_> {
     }
 
     /// The filter and the context are in one form, so that a change of one keeps the other.
-    fn controls(&self) -> Markup {
+    fn controls(&self) -> Html {
         html! {
             form.filter #filter role="search" {
                 (self.list.input("flags", "Name of a flag or set"))
@@ -211,7 +211,7 @@ impl Flags<'_> {
         }
     }
 
-    fn table(&self) -> Markup {
+    fn table(&self) -> Html {
         let is_tried = !self.context.is_empty() && self.invalid.is_none();
         html! {
             @if !self.rows.is_empty() {
@@ -231,7 +231,7 @@ impl Flags<'_> {
         }
     }
 
-    fn row(&self, row: &FlagRow<'_>, details: &FlagDetails, is_tried: bool) -> Markup {
+    fn row(&self, row: &FlagRow<'_>, details: &FlagDetails, is_tried: bool) -> Html {
         let switch = details.switch;
         let link = self.frame.links.key(row.key);
         let name = row.key.rsplit(|it| *it == b'/').next().unwrap_or_default();
@@ -268,7 +268,7 @@ impl Flags<'_> {
 }
 
 impl FlagRow<'_> {
-    fn result(&self) -> Markup {
+    fn result(&self) -> Html {
         html! {
             @match &self.tried {
                 Some(Ok(Tried { value, reason })) => {
@@ -282,7 +282,7 @@ impl FlagRow<'_> {
     }
 
     /// The button of the percentage comes first, because Enter in a field presses the first one.
-    fn controls(&self, kill_switch: Option<KillSwitch>) -> Markup {
+    fn controls(&self, kill_switch: Option<KillSwitch>) -> Html {
         let Some((bytes, flags, index)) = &self.stored else { return html! {} };
         let switch = match (&self.kind, self.kind.is_on() == Some(true)) {
             (FlagKind::Boolean(_), true) => "Turn off",
@@ -325,7 +325,7 @@ fn last(set: &[u8]) -> String {
 }
 
 /// The beginning of a text. The page of the key has the whole value.
-fn short(text: &str) -> Markup {
+fn short(text: &str) -> Html {
     let end = text.floor_char_boundary(SHOWN_MAX);
     html! { (text[..end]) @if end < text.len() { "…" } }
 }

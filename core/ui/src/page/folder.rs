@@ -1,6 +1,6 @@
 //! A folder of keys, and the results of a search in all keys.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::time::WallTime;
 
 use super::keys::{Keys, Pane, Size, TreeRow, last_name};
@@ -66,7 +66,7 @@ impl Page for FolderPage<'_> {
         self.keys.title()
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         self.keys.around(&html! {
             @if let Pane::Folder(it) = &self.keys.pane { (it.content(&self.keys, &self.previews)) }
             (self.instances.content())
@@ -77,7 +77,7 @@ impl Page for FolderPage<'_> {
 
 impl Preview<'_> {
     /// The beginning of the value. A name that suggests a secret hides it from people who look at the same screen.
-    fn content(&self, name: &str) -> Markup {
+    fn content(&self, name: &str) -> Html {
         let starts_character = |at: &usize| self.value[*at] & 0xc0 != 0x80;
         let end =
             (PREVIEW_LEN..self.value.len()).find(starts_character).unwrap_or(self.value.len());
@@ -105,7 +105,7 @@ const SECRET_WORDS: &str = "credential passw private secret token 密码 口令 
     密碼 密鑰 金鑰 私鑰 權杖 憑證 パスワード トークン 秘密 비밀 암호 토큰 пароль секрет токен";
 
 impl Folder {
-    pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn actions(&self, page: &Keys<'_>) -> Html {
         let mut items = vec![html! { a href="?export" download="keys.json" { "Export as JSON" } }];
         if !page.key.is_empty() {
             items.extend(page.frame.buttons(&[Action::DeleteFolder], page.key));
@@ -119,7 +119,7 @@ impl Folder {
         }
     }
 
-    pub(super) fn content(&self, page: &Keys<'_>, previews: &[Option<Preview<'_>>]) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>, previews: &[Option<Preview<'_>>]) -> Html {
         if self.rows.is_empty() && self.list.page == 0 {
             let empty = html! {
                 div.empty {
@@ -170,7 +170,7 @@ impl Folder {
 }
 
 impl Found<'_> {
-    pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>) -> Html {
         html! {
             @if self.rows.is_empty() { p.empty { "No key contains " b { (self.text) } "." } }
             @else {

@@ -1,6 +1,6 @@
 //! One instance of a service.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 
 use super::node::CheckRow;
@@ -49,7 +49,7 @@ impl Page for InstanceDetails<'_> {
         self.instance.id
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let links = &self.frame.links;
         let breadcrumbs = html! {
             a href=(links.section(Section::Services)) { "Services" } " / "
@@ -70,7 +70,7 @@ impl Page for InstanceDetails<'_> {
 }
 
 impl InstanceDetails<'_> {
-    fn actions(&self) -> Markup {
+    fn actions(&self) -> Html {
         let links = ACTIONS.map(|it| it.link(it.label(), &[("object", &self.instance.object)]));
         html! {
             (live())
@@ -78,7 +78,7 @@ impl InstanceDetails<'_> {
         }
     }
 
-    fn facts(&self) -> Markup {
+    fn facts(&self) -> Html {
         let Instance { address, node, .. } = &self.instance;
         html! {
             dl.facts {
@@ -97,7 +97,7 @@ impl InstanceDetails<'_> {
         }
     }
 
-    fn checks(&self) -> Markup {
+    fn checks(&self) -> Html {
         html! {
             @if self.checks.is_empty() { p.soft { "It has none, so it counts as passing." } }
             @else {
@@ -118,7 +118,7 @@ impl InstanceDetails<'_> {
         }
     }
 
-    fn definition(&self) -> Markup {
+    fn definition(&self) -> Html {
         html! {
             dl.list {
                 dt { "Tags" }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::component::{section, shortened, with_code};
 
@@ -43,7 +43,7 @@ const GROUPS_MAX: usize = 100;
 const IDS_MAX: usize = 20;
 
 impl Instances {
-    pub(super) fn content(&self) -> Markup {
+    pub(super) fn content(&self) -> Html {
         let table = html! {
             table {
                 thead { tr { th { "Application" } th { "State" } th { "Instances" } th.w2 { "Version" } th.w3.r { "Index" } } }
@@ -58,7 +58,7 @@ impl Instances {
 }
 
 impl InstanceState {
-    fn row(&self, InstanceGroup { ids, index }: &InstanceGroup) -> Markup {
+    fn row(&self, InstanceGroup { ids, index }: &InstanceGroup) -> Html {
         let symbol = match &*self.state {
             "applied" => "s pass",
             "failed" => "s crit",

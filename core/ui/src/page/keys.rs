@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 
 use super::versions::history;
@@ -93,7 +93,7 @@ impl Page for Keys<'_> {
         if self.name.is_empty() { "Keys" } else { &self.name }
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         self.around(&html! {
             @match &self.pane {
                 Pane::Folder(it) => (it.content(self, &[])),
@@ -110,7 +110,7 @@ impl Page for Keys<'_> {
 
 impl Keys<'_> {
     /// The heading and the tree, with this main part.
-    pub(super) fn around(&self, pane: &Markup) -> Markup {
+    pub(super) fn around(&self, pane: &Html) -> Html {
         let title = if self.key.is_empty() { "Keys".into() } else { last_name(self.key) };
         let may_write = self.frame.may_write(Resource::Key, self.key);
         let end = html! {
@@ -141,7 +141,7 @@ impl Keys<'_> {
     }
 
     /// Links to the folders that contain the key.
-    fn breadcrumbs(&self) -> Markup {
+    fn breadcrumbs(&self) -> Html {
         let inner = self.key.strip_suffix(b"/").unwrap_or(self.key);
         let mut ends =
             inner.iter().enumerate().filter(|(_, it)| **it == b'/').map(|(at, _)| at + 1);
@@ -159,7 +159,7 @@ impl Keys<'_> {
         }
     }
 
-    fn tree(&self) -> Markup {
+    fn tree(&self) -> Html {
         let links = &self.frame.links;
         html! {
             nav.tree aria-label="Keys" {
@@ -182,7 +182,7 @@ impl Keys<'_> {
     }
 
     /// The search in this folder, or else in all keys.
-    fn search(&self) -> Markup {
+    fn search(&self) -> Html {
         let found = if let Pane::Found(it) = &self.pane { Some(it) } else { None };
         let (folder, label) = if self.key.ends_with(b"/") {
             (self.key, format!("Find in {}", self.name))

@@ -1,6 +1,6 @@
 //! Locks and the sessions that hold them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::time::{Duration, WallTime};
 
@@ -76,7 +76,7 @@ impl Page for Locks<'_> {
         "Locks"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Locks" } div.end { (live_every(2)) } }
             (self.frame.result())
@@ -99,7 +99,7 @@ impl Page for Locks<'_> {
 }
 
 impl Locks<'_> {
-    fn locks(&self) -> Markup {
+    fn locks(&self) -> Html {
         html! {
             @if self.locks.is_empty() { p.page { "No locks" } } @else {
                 table {
@@ -123,7 +123,7 @@ impl Locks<'_> {
         }
     }
 
-    fn lock(&self, lock: &Lock<'_>) -> Markup {
+    fn lock(&self, lock: &Lock<'_>) -> Html {
         let links = &self.frame.links;
         html! {
             tbody {
@@ -146,7 +146,7 @@ impl Locks<'_> {
         }
     }
 
-    fn sessions(&self) -> Markup {
+    fn sessions(&self) -> Html {
         html! {
             @if self.sessions.is_empty() { (self.list.no_match("sessions")) } @else {
                 table {
@@ -171,7 +171,7 @@ impl Locks<'_> {
         }
     }
 
-    fn session(&self, session: &Session<'_>) -> Markup {
+    fn session(&self, session: &Session<'_>) -> Html {
         let name = if session.name.is_empty() { "unnamed" } else { session.name };
         html! {
             tbody id=(session.id) {
@@ -193,7 +193,7 @@ impl Locks<'_> {
     }
 }
 
-fn delay(key: &[u8], left: Option<Duration>) -> Markup {
+fn delay(key: &[u8], left: Option<Duration>) -> Html {
     let text = html! {
         b { (text(key)) } " can be locked again "
         @if let Some(left) = left { "in " (left.as_secs()) " s" } @else { "after its lock delay" }

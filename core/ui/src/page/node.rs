@@ -1,6 +1,6 @@
 //! One node with its services and checks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::time::WallTime;
 
 use super::nodes::{Agent, Role};
@@ -68,7 +68,7 @@ pub struct CheckRow<'a> {
 }
 
 impl CheckRow<'_> {
-    pub(crate) fn output(&self) -> Markup {
+    pub(crate) fn output(&self) -> Html {
         let output = self.output.trim();
         html! {
             @if self.health == Health::Maintenance { (output) }
@@ -86,7 +86,7 @@ impl Page for Node<'_> {
         self.name
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Nodes)) { "Nodes" } " /" };
         let title = html! { (self.health.symbol()) (self.name) };
@@ -118,7 +118,7 @@ impl Page for Node<'_> {
 }
 
 impl Node<'_> {
-    fn actions(&self) -> Markup {
+    fn actions(&self) -> Html {
         let is_off = self.checks.iter().any(|it| it.health == Health::Maintenance);
         let maintenance = if is_off { Action::MaintenanceOff } else { Action::MaintenanceOn };
         let has_agent = self.agent.role != Role::External && !self.agent.has_failed;
@@ -129,7 +129,7 @@ impl Node<'_> {
         }
     }
 
-    fn locks(&self) -> Markup {
+    fn locks(&self) -> Html {
         html! {
             dl.list {
                 @for (holder, key) in &self.locks {
@@ -140,7 +140,7 @@ impl Node<'_> {
         }
     }
 
-    fn facts(&self) -> Markup {
+    fn facts(&self) -> Html {
         html! {
             dl.facts {
                 div { dt { "Address" } dd { code { (self.address) } " " (copy(self.address, "address")) } }
@@ -164,7 +164,7 @@ impl Node<'_> {
         }
     }
 
-    fn services(&self) -> Markup {
+    fn services(&self) -> Html {
         html! {
             section aria-labelledby="services" {
                 h2 #services { "Services" }
@@ -186,7 +186,7 @@ impl Node<'_> {
         }
     }
 
-    fn service(&self, service: &NodeService<'_>) -> Markup {
+    fn service(&self, service: &NodeService<'_>) -> Html {
         let name = html! {
             a.name href=(self.frame.links.service(service.name)) { (service.name) }
             " " small { a href=(self.frame.links.instance(service.name, self.name, service.id)) { (service.id) } }
@@ -215,7 +215,7 @@ impl Node<'_> {
         }
     }
 
-    fn own_checks(&self) -> Markup {
+    fn own_checks(&self) -> Html {
         html! {
             @if !self.checks.is_empty() {
                 section aria-labelledby="checks" {

@@ -1,6 +1,6 @@
 //! The list of nodes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::time::{Duration, WallTime};
 
@@ -89,7 +89,7 @@ impl Page for Nodes<'_> {
         "Nodes"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let total = self.list.total(self.counts);
         html! {
             div.top { h1 { "Nodes" } div.end { (live()) } }
@@ -131,7 +131,7 @@ impl Page for Nodes<'_> {
 }
 
 impl Nodes<'_> {
-    fn row(&self, row: &NodeRow<'_>) -> Markup {
+    fn row(&self, row: &NodeRow<'_>) -> Html {
         html! {
             tbody id={ "n-" (segment(row.name)) } data-state=(row.health.class()) {
                 tr {

@@ -1,7 +1,7 @@
 //! The question before an action. It is a page of its own, which the script shows in a dialog. Live updates
 //! therefore cannot change what the user confirms.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::consumers;
 use crate::Page;
@@ -69,7 +69,7 @@ impl Field {
         Self::Text { name, label, value: value.to_string() }
     }
 
-    pub(super) fn content(&self, has_focus: bool) -> Markup {
+    pub(super) fn content(&self, has_focus: bool) -> Html {
         html! {
             @match self {
                 Self::Hidden { name, value } => (hidden(name, value)),
@@ -110,7 +110,7 @@ impl Page for Question<'_> {
         if self.frame.section == Section::Flags { "New flag" } else { self.action.label() }
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let is_possible = !self.objects.is_empty();
         let is_dangerous = self.action.is_dangerous();
         let focused =

@@ -1,6 +1,6 @@
 //! The return of a folder to an earlier index.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::id::Index;
 
 use super::keys::Keys;
@@ -45,7 +45,7 @@ impl Page for RollbackPage<'_> {
         self.keys.title()
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         self.keys.around(&html! {
             div.note.version {
                 span {
@@ -81,7 +81,7 @@ impl Keys<'_> {
 }
 
 impl KeyChange<'_> {
-    fn row(&self, frame: &Frame<'_>) -> Markup {
+    fn row(&self, frame: &Frame<'_>) -> Html {
         html! {
             tbody {
                 tr {

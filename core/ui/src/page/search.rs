@@ -1,6 +1,6 @@
 //! Results of the search for services, nodes and keys.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Page;
 use crate::frame::{Frame, Section};
@@ -36,7 +36,7 @@ impl Page for Search<'_> {
         "Search"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Search" } }
             form.filter role="search" data-plain {

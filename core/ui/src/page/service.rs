@@ -1,6 +1,6 @@
 //! One service with its instances.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::time::WallTime;
 
@@ -107,7 +107,7 @@ impl Page for Service<'_> {
         self.name
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
         let title =
@@ -153,7 +153,7 @@ impl Page for Service<'_> {
 }
 
 impl Service<'_> {
-    fn actions(&self) -> Markup {
+    fn actions(&self) -> Html {
         let for_all = |it: Action| it.link(&format!("{}: all", it.label()), &[("all", "1")]);
         html! {
             (live())
@@ -183,7 +183,7 @@ impl Service<'_> {
         !self.versions.is_empty()
     }
 
-    fn facts(&self) -> Markup {
+    fn facts(&self) -> Html {
         let dns = self.dns();
         html! {
             dl.facts {
@@ -231,7 +231,7 @@ impl Service<'_> {
         instance: &Instance<'_>,
         optional: OptionalColumns,
         placement: &Placement,
-    ) -> Markup {
+    ) -> Html {
         let links = &self.frame.links;
         let node = links.node(instance.node);
         let name = format!("{} on {}", instance.id, instance.node);
@@ -283,7 +283,7 @@ impl Service<'_> {
         }
     }
 
-    fn definition(&self) -> Markup {
+    fn definition(&self) -> Html {
         let ports: Vec<_> = self.ports.iter().map(i64::to_string).collect();
         html! {
             section aria-labelledby="definition" {

@@ -1,6 +1,6 @@
 //! The list of services.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::time::WallTime;
 
 use crate::Page;
@@ -54,7 +54,7 @@ impl Page for Services<'_> {
         "Services"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         html! {
             div.top { h1 { "Services" } div.end { (live()) } }
             @if self.has_services { (self.table()) } @else { (self.frame.empty(empty(self.frame.datacenter))) }
@@ -69,7 +69,7 @@ impl Page for Services<'_> {
 }
 
 impl Services<'_> {
-    fn table(&self) -> Markup {
+    fn table(&self) -> Html {
         let (total, shared) = (self.list.total(self.counts), self.shared_problems());
         html! {
             @for (problem, count) in &shared { (problem.note(*count)) }
@@ -108,7 +108,7 @@ impl Services<'_> {
         counts
     }
 
-    fn row(&self, row: &ServiceRow<'_>, shared: &[(&Problem<'_>, usize)]) -> Markup {
+    fn row(&self, row: &ServiceRow<'_>, shared: &[(&Problem<'_>, usize)]) -> Html {
         let health = row.instances.of_service();
         let mut own = row.problems.clone();
         if health != Health::Critical {
@@ -142,7 +142,7 @@ impl Services<'_> {
     }
 }
 
-fn empty(datacenter: &str) -> Markup {
+fn empty(datacenter: &str) -> Html {
     html! {
         div.empty {
             h2 { "Nothing is registered" }

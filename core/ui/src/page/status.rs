@@ -1,6 +1,6 @@
 //! The first page: whether all is well, and otherwise what is not.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
@@ -74,7 +74,7 @@ impl Page for Status<'_> {
         "Status"
     }
 
-    fn content(&self) -> Markup {
+    fn content(&self) -> Html {
         let commands = [self.frame.curl("/v1/operator/status"), self.frame.cli("status", &[], &[])];
         html! {
             div.top { h1 { "Status" } div.end { (live_every(2)) } }
@@ -95,7 +95,7 @@ impl Page for Status<'_> {
 
 impl Status<'_> {
     /// The script takes the row of each other datacenter from its own status, so that none holds this page up.
-    fn datacenters(&self) -> Markup {
+    fn datacenters(&self) -> Html {
         html! {
             table {
                 thead { tr {
@@ -115,7 +115,7 @@ impl Status<'_> {
         }
     }
 
-    fn own_row(&self) -> Markup {
+    fn own_row(&self) -> Html {
         let DatacenterStatus { health, role, epoch, leader, lag, headline } = &self.own;
         let epoch = epoch.map(|it| it.to_string());
         html! {
@@ -127,7 +127,7 @@ impl Status<'_> {
         }
     }
 
-    fn other_row(&self, other: &Datacenter<'_>) -> Markup {
+    fn other_row(&self, other: &Datacenter<'_>) -> Html {
         let (link, failed) = (self.frame.links.status_of(other.name), other.failed());
         // With another id, an update of the page replaces the cells of the script.
         let id = format!(
@@ -150,7 +150,7 @@ impl Status<'_> {
         }
     }
 
-    fn facts(&self) -> Markup {
+    fn facts(&self) -> Html {
         html! {
             dl.list {
                 @for it in &self.facts { dt { a href=(it.link) { (it.title) } } dd { (it.text) } }
@@ -158,7 +158,7 @@ impl Status<'_> {
         }
     }
 
-    fn keys(&self) -> Markup {
+    fn keys(&self) -> Html {
         html! {
             dl.list {
                 @for it in &self.keys {
@@ -174,7 +174,7 @@ impl Status<'_> {
 }
 
 impl StatusLine {
-    fn note(&self) -> Markup {
+    fn note(&self) -> Html {
         let text = html! {
             b { (self.title) } " " a href=(self.link) { "Details" }
             @if !self.text.is_empty() { p.soft { (with_code(&self.text)) } }

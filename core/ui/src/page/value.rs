@@ -1,6 +1,6 @@
 //! The value of a key.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
@@ -29,7 +29,7 @@ pub struct Value<'a> {
 }
 
 impl Value<'_> {
-    pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn actions(&self, page: &Keys<'_>) -> Html {
         let links = &page.frame.links;
         let mut items =
             vec![html! { a href="?raw" download=(last_name(page.key)) { "Download the value" } }];
@@ -49,7 +49,7 @@ impl Value<'_> {
         }
     }
 
-    pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>) -> Html {
         let locks = page.frame.links.section(Section::Locks);
         html! {
             dl.facts.thin {
@@ -77,7 +77,7 @@ pub fn as_text(value: &[u8]) -> Option<&str> {
 }
 
 /// A value, or its beginning.
-pub(super) fn show(key: &[u8], value: &[u8]) -> Markup {
+pub(super) fn show(key: &[u8], value: &[u8]) -> Html {
     let is_text = as_text(value).is_some();
     let shown = &value[..value.len().min(if is_text { SHOWN_MAX } else { BYTES_MAX })];
     html! {
@@ -93,13 +93,13 @@ pub(super) fn show(key: &[u8], value: &[u8]) -> Markup {
     }
 }
 
-fn text(key: &[u8], value: &[u8]) -> Markup {
+fn text(key: &[u8], value: &[u8]) -> Html {
     let shown = String::from_utf8_lossy(value);
     listing("Value", &shown, Syntax::guess(key, &shown))
 }
 
 /// The bytes as hexadecimal numbers, and those that are printable as text.
-fn binary(value: &[u8]) -> Markup {
+fn binary(value: &[u8]) -> Html {
     let lines = value.chunks(16).enumerate();
     html! {
         figure.code aria-label="Value, binary" {

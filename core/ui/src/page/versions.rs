@@ -1,6 +1,6 @@
 //! The history of keys, and the forms that put earlier values back.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_base::json::base64;
@@ -70,7 +70,7 @@ pub enum Restore<'a> {
 }
 
 impl Restore<'_> {
-    pub(super) fn form(self, label: &str, class: &str) -> Markup {
+    pub(super) fn form(self, label: &str, class: &str) -> Html {
         let (action, cas) = match self {
             Self::Value { cas, .. } => ("restore", cas),
             Self::Absence { cas } => ("delete", cas),
@@ -89,7 +89,7 @@ impl Restore<'_> {
 }
 
 impl Comparison<'_> {
-    pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
+    pub(super) fn content(&self, page: &Keys<'_>) -> Html {
         let old = self.version.value.unwrap_or_default();
         let texts = as_text(old).zip(as_text(self.current.unwrap_or_default()));
         let changes = html! {
@@ -120,7 +120,7 @@ impl Comparison<'_> {
 }
 
 /// The history below a key, or how to enable it.
-pub(super) fn history(page: &Keys<'_>) -> Markup {
+pub(super) fn history(page: &Keys<'_>) -> Html {
     let Some(Versions { limits: (count, age), list, total, rows }) = &page.versions else {
         let setting = html! { code { r#"kv_history = [{ prefix = "" }]"# } };
         let text = html! { p.soft { "Earlier values are not kept here. With " (setting) ", servers keep those of all keys." } };
@@ -145,7 +145,7 @@ pub(super) fn history(page: &Keys<'_>) -> Markup {
 
 impl Version<'_> {
     /// `is_first`: no row above it has the same index.
-    fn row(&self, page: &Keys<'_>, is_first: bool) -> Markup {
+    fn row(&self, page: &Keys<'_>, is_first: bool) -> Html {
         let link = page.frame.links.key(self.key);
         html! {
             tbody {
@@ -177,7 +177,7 @@ impl Version<'_> {
         }
     }
 
-    fn change(&self) -> Markup {
+    fn change(&self) -> Html {
         html! {
             @match (self.previous.map(|it| it.1), self.value) {
                 (_, None) => "deleted",
@@ -189,7 +189,7 @@ impl Version<'_> {
     }
 }
 
-pub(super) fn changed_lines(old: &[u8], new: &[u8]) -> Markup {
+pub(super) fn changed_lines(old: &[u8], new: &[u8]) -> Html {
     let lines = || summary(as_text(old)?, as_text(new)?);
     html! {
         @if old == new { "same value" }

@@ -32,6 +32,24 @@
 //! | `agent` | passes events between the components | all but `request` and `background` |
 //!
 //! Start reading at [`Agent::handle`], or at [`request`] for the way of a request.
+//!
+//! # Terms
+//!
+//! | Term | Meaning |
+//! | --- | --- |
+//! | shell | the code around the core that waits and moves bytes: `io/`, or its model in the simulator |
+//! | edge | the part of the shell that serves clients |
+//! | view | an immutable snapshot of an agent's state, which all threads read. A client agent's *local views* are its lookup cache |
+//! | plan | what a request asks for, such as a query or a log entry |
+//! | attempt, step | one evaluation of a request, and its result |
+//! | task, call | work that the view cannot do. Most tasks are calls to the agent's thread |
+//! | restart | a new evaluation of a request, for example after the leader has confirmed the tokens |
+//! | claim | memory that a request asks for. Once granted, it is a *reservation*. To *hold* an answer is to count it until it is sent |
+//! | piece | a chunk of a long answer |
+//! | tracking | the id with which an agent asks what became of a write, in an *inquiry* |
+//! | survey | one question of a server to all agents, about their callers |
+//! | row | a record of a table, or an element of a list |
+//! | the original | Consul |
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,8 @@
 //!
 //! Each played agent connects with TLS, and joins the pool at one server. With a token of its own, it then registers its
 //! node and a service, and subscribes to that service. It repeats what fails.
+//!
+//! It needs `--profile sim` and 20,000 open files.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

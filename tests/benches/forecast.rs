@@ -1,6 +1,8 @@
 //! Runs the examples of `sim/scenarios` with real processes in network namespaces, and compares what their clients see
 //! with the simulation. It needs root. Arguments select examples. The exit code is 1 if a forecast is wrong.
 //! `TRIBUNE_ROUNDS` is the number of seeds.
+//!
+//! It needs `--profile sim`.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

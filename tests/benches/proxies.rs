@@ -1,5 +1,7 @@
 //! Measures how soon a change passes a reverse proxy in front of the client agent of a secure datacenter.
 //! `docs/benchmarks.md` has the command.
+//!
+//! It needs nginx and HAProxy.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

@@ -1,4 +1,6 @@
 //! Measures `tribune status` and the first page with 100,000 instances, through the client agent of a secure datacenter.
+//!
+//! It needs `--profile sim`.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

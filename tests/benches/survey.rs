@@ -2,6 +2,8 @@
 //!
 //! Three real servers require TLS. This process plays the client agents: it announces them by gossip, each with a loopback
 //! address of its own, and answers for all of them with the real tables. It listens on all addresses of the machine.
+//!
+//! It needs `--profile sim`.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 

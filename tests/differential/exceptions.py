@@ -1,4 +1,4 @@
-"""What the comparison ignores. Each exception names its row in differences.md or vectors.md."""
+"""What the comparison ignores. Each exception names its row in the book or in README.md."""
 
 import json
 import re
@@ -47,7 +47,8 @@ def omits(entry: str) -> Callable[[Omission], None]:
 
 
 def require_entries(book: Path) -> None:
-    text = "".join((book / page).read_text() for page in ("differences.md", "vectors.md"))
+    pages = [book / "differences.md", book / "vectors.md", Path(__file__).with_name("README.md")]
+    text = "".join(it.read_text() for it in pages)
     for entry, _ in [*CORRECTIONS, *REWRITES, *OMISSIONS]:
         if f"\n| {entry} |" not in text:
             raise LookupError(f"{book} has no entry for the exception {entry!r}")

@@ -73,7 +73,8 @@ struct Comparison {
 
 impl Comparison {
     fn new() -> Self {
-        let page = fs::read_to_string(root().join(PAGE)).unwrap();
+        let pages = [PAGE, "tests/vectors/README.md"];
+        let page = pages.map(|it| fs::read_to_string(root().join(it)).unwrap()).concat();
         let mut listed = BTreeMap::new();
         for section in page.split("\n### ").skip(1) {
             let heading = section.lines().next().unwrap();
@@ -118,7 +119,7 @@ impl Comparison {
     fn problems(mut self) -> Vec<String> {
         let stale =
             self.listed.keys().filter(|title| !self.different.iter().any(|it| it.title == **title));
-        self.problems.extend(stale.map(|it| format!("{PAGE} lists {it:?}, which does not differ")));
+        self.problems.extend(stale.map(|it| format!("{it:?} is listed, but does not differ")));
         let rows = self.counts.iter().map(|(name, count)| {
             format!(
                 "| {name} | {count} | {:.1} % |",

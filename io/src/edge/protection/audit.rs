@@ -3,6 +3,9 @@
 //! Secrets are hidden wherever they stand in a request. A follower can miss a new one for a moment, unless it is the
 //! request's token, follows `token=`, or stands in the place of an accessor. At a client agent, only the second record
 //! has the accessor.
+//!
+//! Texts are cut after 1,024 bytes. With access control, a client agent or a server without a leader records only the
+//! first eight digits of each UUID, because it may be a secret. Repeated refusals of a peer are left out.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,12 @@
 //! consul-template's language: Go's templates with its functions. Only this module runs the template library.
+//!
+//! Unlike in consul-template, `explodeMap` changes no map inside of its argument, and nested rows are printed with
+//! their fields. `printf` calls `int64` and `uint8` `int`. The result of `loop` also serves as a list, with a warning.
+//! `toTOML` leaves no comma in the place of a null.
+//!
+//! These are errors. `printf`: `%T`, `%p` and `%#v` for lists, maps and rows, `%x` and `%b` for floats, an invalid
+//! `[n]` or `*`, and widths above 32,767. `eq` and `ne`: two rows. `mergeMap` and `scratch.MapSet`: a change of a row
+//! or of one of its maps. `toTOML`: any argument but a map or a row.
 
 mod collection;
 mod expression;

@@ -1,4 +1,8 @@
 //! `toYAML`, with the bytes of the original, so that a move to Tribune changes no file.
+//!
+//! `parseYAML` refuses keys that are no texts, tags other than `!!str`, `.inf` and `.nan`. `toYAML` refuses checks,
+//! infinity and NaN, texts that are not UTF-8 or have U+2028, U+2029 or U+FEFF, and keys of several lines or above 128
+//! bytes.
 
 use std::sync::LazyLock;
 

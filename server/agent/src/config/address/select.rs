@@ -1,4 +1,7 @@
 //! Filters, orders and attributes of the addresses of interfaces, with the names that go-sockaddr documents.
+//!
+//! Unlike in go-sockaddr, `include "rfc"` knows only 1918, 2544, 3927, 4193, 5737, 6598 and 6890, and `attr` has no
+//! numeric forms such as `hex`.
 
 use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -66,10 +66,14 @@ fn frames_of_the_oldest_supported_build_are_read_and_written() {
 fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {
     const HEAD: &str = "| Call or message | From | To |\n| --- | --- | --- |\n";
     let frames = frames();
-    let routes = frames.iter().filter_map(|(_, it)| it.route());
-    let rows: BTreeSet<_> = routes
-        .map(|it| format!("| {} | {} | {} |\n", it.name, it.senders, it.recipients))
-        .collect();
+    let mut names = BTreeMap::<_, BTreeSet<_>>::new();
+    for route in frames.iter().filter_map(|(_, it)| it.route()) {
+        let peers = format!("{} | {}", route.senders, route.recipients);
+        names.entry(peers).or_default().insert(route.name);
+    }
+    let rows = names
+        .into_iter()
+        .map(|(peers, names)| format!("| {} | {peers} |\n", Vec::from_iter(names).join("; ")));
     let path = "../docs/roles.md";
     #[allow(clippy::disallowed_methods, reason = "the test compares a page of the book")]
     let page = fs::read_to_string(path).unwrap();

@@ -50,7 +50,9 @@ fn cases() -> impl Iterator<Item = Case> {
 
 #[test]
 fn the_matrix_and_the_documentation_have_every_endpoint() {
-    let (mut missing, mut table) = (endpoint::all().collect::<BTreeSet<_>>(), String::new());
+    let mut missing = endpoint::all().collect::<BTreeSet<_>>();
+    // The requests of one area share a row if the rest of it is equal.
+    let mut rows: Vec<((&str, String), Vec<String>)> = Vec::new();
     for Case { method, target, permissions, row, .. } in cases() {
         let path = target.split('?').next().unwrap();
         let matching = endpoint::all().filter(|it| {
@@ -68,13 +70,17 @@ fn the_matrix_and_the_documentation_have_every_endpoint() {
         } else {
             "row hidden"
         };
-        writeln!(
-            table,
-            "| `{} {target}` | {} | {without} |",
-            method.name(),
-            words.collect::<Vec<_>>().join(", ")
-        )
-        .unwrap();
+        let area = path.split('/').nth(2).unwrap_or_default();
+        let key = (area, format!("{} | {without}", words.collect::<Vec<_>>().join(", ")));
+        let request = format!("`{} {target}`", method.name());
+        match rows.iter_mut().find(|it| it.0 == key) {
+            Some((_, requests)) => requests.push(request),
+            None => rows.push((key, vec![request])),
+        }
+    }
+    let mut table = String::new();
+    for ((_, rest), requests) in rows {
+        writeln!(table, "| {} | {rest} |", requests.join(", ")).unwrap();
     }
     assert_eq!(missing, BTreeSet::new(), "add these endpoints to matrix.txt");
     let path = "../docs/permissions.md";

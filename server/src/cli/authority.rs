@@ -136,10 +136,11 @@ impl Create {
         let mut query = vec![("ttl", &*self.ttl)];
         let datacenter = self.new_datacenter.as_ref().map(|it| it.to_lowercase());
         if let Some(name) = &datacenter {
-            // An earlier release has no such status, and would take the token for that of a client agent.
             let primary = federation_status(&client)?.primary;
             select_datacenter(&mut client, primary);
-            query.push(("new-datacenter", name));
+            // This names the remedy if the primary has an earlier release.
+            federation_status(&client)?;
+            query.extend([("role", "datacenter"), ("new-datacenter", name)]);
         } else {
             query.extend([("role", role), ("uses", &uses), ("node", &self.node)]);
         }
@@ -205,7 +206,7 @@ fn require_members(keys: &Keys, datacenters: &[String]) -> Result<(), Failure> {
         return Err(Failure::new(
             "The key cannot be rotated: other datacenters would not trust the new CA. They learn it from the record of the \
              federation. To create that, run `tribune datacenter promote` with the name of the present primary, and wait \
-             until `tribune datacenter list` shows its epoch everywhere.",
+             until `tribune datacenter list` shows its epoch everywhere. With that record, you cannot go back to 0.4.0.",
         ));
     }
     for name in datacenters {
@@ -395,7 +396,18 @@ fn keys(client: &Client) -> Result<Keys, String> {
 
 fn federation_status(client: &Client) -> Result<Status, String> {
     let status = client.get_within(STATUS_MAX, "/v1/federation/status", &[]).and_then(Reply::json);
-    status.map_err(|error| format!("Error reading the status of the federation: {error}"))
+    status.map_err(|error| {
+        let reason = match error {
+            RequestError::Status { status: 404, .. } => {
+                client.api.hints().clear();
+                "An agent has an earlier release. Upgrade all datacenters first".to_owned()
+            }
+            RequestError::Status { .. }
+            | RequestError::Transport { .. }
+            | RequestError::Body(_) => error.to_string(),
+        };
+        format!("Error reading the status of the federation: {reason}")
+    })
 }
 
 fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {

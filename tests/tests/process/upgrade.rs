@@ -412,7 +412,7 @@ fn tar(operation: &str, agent: &Agent) {
     assert!(tar.current_dir(agent.dir()).status().unwrap().success());
 }
 
-fn old_binary() -> Option<PathBuf> {
+pub(crate) fn old_binary() -> Option<PathBuf> {
     env::var_os("TRIBUNE_OLD_BINARY").map(PathBuf::from)
 }
 

@@ -2,9 +2,12 @@
 
 use std::fs;
 
+use tribune_tests::agent::binary;
+use tribune_tests::child::clean_command;
 use tribune_tests::secure::{prepare, secret};
 
 use super::*;
+use crate::upgrade::old_binary;
 
 const FAST: &str = r#"-hcl=retry_interval_wan = "1s" performance { raft_multiplier = 1 }"#;
 
@@ -366,4 +369,34 @@ fn each_mistake_is_named_with_its_remedy() {
     let mut three = server_of("dc3", &two, &[&invite(&one, "dc3")]);
     three.spawn();
     three.expect_log("not a server of the primary datacenter");
+}
+
+#[test]
+#[ignore = "needs an earlier release: use tests/check-release upgrades"]
+fn a_federation_of_both_releases_takes_no_token_for_a_datacenter_as_one_for_nodes() {
+    let mut one = prepare("n1", &["-server", "-secure", FAST]);
+    one.binary = old_binary().unwrap();
+    one.spawn();
+    one.expect_log("export CONSUL_");
+    one.token = Some(secret(&one, "management.token"));
+    let replication = one.token.as_deref().unwrap();
+    let acl = format!(
+        r#"-hcl=primary_datacenter = "dc1" acl {{ tokens {{ replication = "{replication}" }} }}"#
+    );
+    let two = started(server_of("dc2", &one, &["-bootstrap", &key_of(&one), &acl]));
+    reaches(&two, "dc1");
+    let before = run(&one, "join-token list");
+
+    for agent in [&one, &two] {
+        let mut command = clean_command(binary());
+        command.args(["join-token", "create", "-new-datacenter=dc3", "-token", replication]);
+        let output = command.arg(format!("-http-addr={}", agent.http)).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && text.contains("Upgrade all datacenters"), "{text}");
+    }
+    let path = format!("/v1/operator/join-token/{:064}?new-datacenter=dc3", 1);
+    assert_eq!(two.try_call("PUT", &path, b"").unwrap().status, 400);
+    let path = format!("{path}&role=datacenter&dc=dc1");
+    assert_eq!(two.try_call("PUT", &path, b"").unwrap().status, 400);
+    assert_eq!(run(&one, "join-token list"), before);
 }

@@ -28,6 +28,7 @@ pub(super) fn invite(ask: &Ask<'_>) -> Result<Plan, Error> {
         is_server: match ask.filled("role") {
             None | Some("client") => false,
             Some("server") => true,
+            Some("datacenter") => return Err(Error::bad("Missing new-datacenter")),
             Some(_) => return Err(Error::bad("Invalid role: use client or server")),
         },
         node: node.to_owned(),
@@ -37,10 +38,14 @@ pub(super) fn invite(ask: &Ask<'_>) -> Result<Plan, Error> {
     ask.commit(Command::Invite(Box::new(invitation), ttl))
 }
 
-/// The first such token creates the record of the federation.
+/// The first such token creates the record of the federation. The request must also name its role, which 0.4.0 refuses.
+/// That release would ignore `new-datacenter` alone, and admit client agents.
 fn invite_datacenter(ask: &Ask<'_>, name: &str, ttl: Duration) -> Result<Plan, Error> {
-    if ["role", "node", "uses"].iter().any(|it| ask.filled(it).is_some()) {
-        return Err(Error::bad("A join token for a new datacenter has no role, node or uses"));
+    let is_limited = ask.filled("node").is_some() || ask.filled("uses").is_some();
+    if ask.filled("role") != Some("datacenter") || is_limited {
+        return Err(Error::bad(
+            "A join token for a new datacenter has the role datacenter, and no node or uses",
+        ));
     }
     let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-_".contains(&it);
     if NODE_LEN_MAX < name.len() || !name.bytes().all(is_allowed) {

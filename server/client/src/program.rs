@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
+use nix::errno::Errno;
 use tokio::process::Command;
 
 use crate::describe;
@@ -55,7 +56,11 @@ impl Program {
         if error.kind() == ErrorKind::NotFound && !program.contains('/') {
             return format!("exec: {program:?}: executable file not found in $PATH");
         }
-        format!("fork/exec {program}: {}", describe(error))
+        let failure = format!("fork/exec {program}: {}", describe(error));
+        if error.raw_os_error() == Some(Errno::ENOEXEC as i32) {
+            return format!("{failure}. A script needs a first line such as #!/bin/sh");
+        }
+        failure
     }
 }
 

@@ -30,26 +30,30 @@ impl Shell {
     }
 }
 
-/// The first of several words that is an assignment or a whole line in the place of the program, a redirection such as
-/// `>log`, or only a variable.
+/// The first of several words that is meant for a shell: an assignment or a whole line in the place of the program, or
+/// such an argument. The word after `-c` is the script of another interpreter.
 fn shell_syntax_in(words: &[String]) -> Option<&String> {
-    let [program, arguments @ ..] = words else { return None };
-    if arguments.is_empty() {
-        return None;
-    }
+    let [program, _, ..] = words else { return None };
     if program.contains(['=', ' ']) && !Path::new(program).exists() {
         return Some(program);
     }
-    let is_name = |it: &str| {
-        it.starts_with(|it: char| it.is_ascii_alphabetic())
-            && it.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
-    };
-    arguments.iter().find(|word| {
-        let is_redirection =
-            word.trim_start_matches(['1', '2']).starts_with('>') && !word.contains([' ', '=']);
-        is_redirection
-            || word.strip_prefix('$').is_some_and(|it| is_name(it.trim_matches(['{', '}'])))
-    })
+    let pair = words.windows(2).find(|it| it[0] != "-c" && is_for_shell(&it[1]))?;
+    Some(&pair[1])
+}
+
+/// Whether an argument has an expansion before its first space, or is a redirection, the end of a command or a pattern
+/// for paths. Many programs take other patterns and URLs themselves.
+fn is_for_shell(word: &str) -> bool {
+    let first = word.split(char::is_whitespace).next().unwrap_or_default();
+    let begins_expansion = |it: char| it.is_ascii_alphabetic() || "{(".contains(it);
+    let has_variable = first.split('$').skip(1).any(|it| it.starts_with(begins_expansion));
+    if has_variable || first.contains('`') || first.starts_with("~/") {
+        return true;
+    }
+    let is_redirection =
+        word.trim_start_matches(['1', '2']).starts_with('>') && !word.contains('=');
+    let is_pattern = word.contains("/*") && !word.starts_with('-');
+    first == word && (is_redirection || is_pattern || word.ends_with(';'))
 }
 
 /// The first of several words that is only an operator of the shell, such as `&&`, `>` or `2>&1`.

@@ -76,6 +76,13 @@ fn several_words_are_a_program_with_its_arguments_and_one_is_a_line() {
         for operator in ["&&", "|", ">", "2>&1", ">log", "$HOME"] {
             run("", &["true", operator, "true"]).ends(1, "quote the whole command as one word");
         }
+        for word in ["--token=${TOKEN}", "$(date +%Y)", "`date`", "~/a", "logs/*.log", "a;"] {
+            run("", &["true", word]).ends(1, "quote the whole command as one word");
+        }
+        let literal = ["*.log", "--exclude=a/*", "http://a/?b&c", "{print $NF}", "^a$", "$1"];
+        let script = format!(r#"all=$(echo "$*"); echo "<$all>"{end}"#);
+        run("", &[&["sh", "-c", &script, "sh"], &literal[..]].concat())
+            .ends(code, &format!("<{}>", literal.join(" ")));
         run("", &["A=1", "true"]).ends(1, "quote the whole command as one word");
     }
     desk.run("env -once -prefix=a/ true && true").ends(15, "Quote the whole command as one word");
@@ -89,6 +96,10 @@ fn lock_and_exec_fail_unless_their_command_has_succeeded() {
         desk.run_with(&format!("lock {flag} a"), &["exit 7"]).ends(code, "exit status 7");
     }
     desk.run("lock a ./missing").ends(127, "");
+    let script = desk.agent.dir().join("script");
+    fs::write(&script, "true").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    desk.run(&format!("lock a {} word", script.display())).ends(1, "such as #!/bin/sh");
     desk.run("lock a true").ends(0, "");
     for (flag, code) in [("", 1), ("-child-exit-code", 2), ("-child-exit-code=false", 1)] {
         let job = "trap 'exit 0' TERM; echo runs; sleep 60 & wait";

@@ -3,7 +3,8 @@
 use tribune_base::secret::Digest;
 use tribune_base::text::shell_word;
 
-pub(crate) const FOLDER: &str = "delivery/";
+/// The folder of all reports and rollouts.
+pub const FOLDER: &str = "delivery/";
 
 /// The folder with the reports of the instances of an application.
 pub fn reports_of(application: &str) -> String {

@@ -174,7 +174,10 @@ const DIFFERENCES: [(&str, &str); 5] = [
 
 /// The beginnings of paths, and why such keys have no effect. The first match counts.
 const REASONS: &[(&str, &str)] = &[
-    ("acquire_ignores_wait", "`?acquire` always ignores `wait`, and waits only with `queue`"),
+    (
+        "acquire_ignores_wait",
+        "`?acquire` always ignores `wait`, and waits only with `queue`. Keep the setting while the agent may run 0.4.0",
+    ),
     ("protocol raft_protocol", "agents negotiate the versions of their protocols"),
     ("raft_boltdb", "Tribune has its own write-ahead log"),
     ("server_rejoin_age_max", "a server that was away for long cannot disturb the cluster"),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
+use tribune_api::delivery;
 use tribune_api::dns::{Recursors, Soa};
 use tribune_base::hcl::one_block;
 use tribune_base::secret::Secret;
@@ -155,6 +156,13 @@ impl Checker<'_> {
         if prefixes.is_empty() {
             let path = "kv_replication.prefixes";
             self.report(path, format!("{path} is missing. To copy all keys, set it to [\"\"]"));
+        }
+        if let Some(prefix) = prefixes.iter().find(|it| delivery::FOLDER.starts_with(*it)) {
+            self.warn(format!(
+                "kv_replication.prefixes has {prefix:?}, so this datacenter refuses the reports of `env` and `template`. If \
+                 they use -report, leave {} out",
+                delivery::FOLDER
+            ));
         }
         server.then_some(KvReplication {
             source,

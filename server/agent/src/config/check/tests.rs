@@ -367,3 +367,19 @@ fn the_rules_for_the_history_of_all_sources_apply() {
         (&two.replace('b', "a"), "kv_history: the prefix \"a\" has two rules"),
     ]);
 }
+
+#[test]
+fn a_replica_of_the_reports_is_named() {
+    for (prefix, is_named) in
+        [("", true), ("delivery/", true), ("config/", false), ("delivery2/", false)]
+    {
+        let text =
+            format!(r#"kv_replication {{ source_datacenter = "dc2" prefixes = ["{prefix}"] }}"#);
+        let warnings = build(&["data_dir = \"/nowhere\" server = true", &text]).unwrap().warnings;
+        assert_eq!(
+            warnings.iter().any(|it| it.contains("leave delivery/ out")),
+            is_named,
+            "{prefix}"
+        );
+    }
+}

@@ -61,7 +61,7 @@ impl Oracle {
                     model,
                     Action::List(SHARED_PREFIX, Mode::Consistent),
                     Index(request.known),
-                    |_, row| row,
+                    |key, row| self.history.shown(model, key, row),
                 );
                 ("KH-1", expected == body)
             }

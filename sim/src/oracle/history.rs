@@ -33,6 +33,11 @@ impl History {
         self.rule.take_if(|_| !has_versions(before) && has_versions(&model.backups[&upload]));
     }
 
+    /// The row of the model as a read of the past shows it.
+    pub(crate) fn shown<'a>(&self, model: &'a Model, key: &[u8], row: &'a Row) -> &'a Row {
+        self.since.and_then(|since| recorded(model, key, since, row.modify)).unwrap_or(row)
+    }
+
     /// Checks the keys that an entry has changed, or all keys if it has removed old versions.
     pub(crate) fn on_committed(
         &mut self,

@@ -1,6 +1,7 @@
 """Half of 100,000 instances fail and return, beside watchers and a steady writer.
 
-This must end within a minute, with no election, no failed write, and the true state at all watchers.
+This must end within a minute, with no election, no failed write, and the true state at all
+watchers.
 """
 
 import itertools

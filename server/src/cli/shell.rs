@@ -31,15 +31,24 @@ impl Shell {
 }
 
 /// The first of several words that is meant for a shell: an assignment or a whole line in the place of the program, or
-/// such an argument. The word after `-c` is the script of another interpreter.
+/// such an argument. A shell among the words reads the one after its `-c` itself.
 fn shell_syntax_in(words: &[String]) -> Option<&String> {
     let [program, _, ..] = words else { return None };
     if program.contains(['=', ' ']) && !Path::new(program).exists() {
         return Some(program);
     }
-    let pair = words.windows(2).find(|it| it[0] != "-c" && is_for_shell(&it[1]))?;
-    Some(&pair[1])
+    let mut has_shell = false;
+    for [previous, word] in words.array_windows() {
+        has_shell |= SHELLS.iter().any(|it| Path::new(previous).ends_with(it));
+        let is_script = has_shell && previous == "-c";
+        if !is_script && is_for_shell(word) {
+            return Some(word);
+        }
+    }
+    None
 }
+
+const SHELLS: [&str; 8] = ["ash", "bash", "dash", "fish", "ksh", "sh", "su", "zsh"];
 
 /// Whether an argument has an expansion before its first space, or is a redirection, the end of a command or a pattern
 /// for paths. Many programs take other patterns and URLs themselves.

@@ -84,6 +84,9 @@ fn several_words_are_a_program_with_its_arguments_and_one_is_a_line() {
         run("", &[&["sh", "-c", &script, "sh"], &literal[..]].concat())
             .ends(code, &format!("<{}>", literal.join(" ")));
         run("", &["A=1", "true"]).ends(1, "quote the whole command as one word");
+        run("", &["wc", "-c", "$FILE"]).ends(1, "quote the whole command as one word");
+        let script = format!("$(echo echo) $((6 * 7)){end}");
+        run("", &["env", "/bin/sh", "-e", "-c", &script]).ends(code, "42");
     }
     desk.run("env -once -prefix=a/ true && true").ends(15, "Quote the whole command as one word");
 }

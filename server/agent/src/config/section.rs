@@ -157,14 +157,19 @@ impl Checker<'_> {
             let path = "kv_replication.prefixes";
             self.report(path, format!("{path} is missing. To copy all keys, set it to [\"\"]"));
         }
-        if let Some(prefix) = prefixes.iter().find(|it| delivery::FOLDER.starts_with(*it)) {
+        if !server {
+            return None;
+        }
+        let has_reports =
+            |it: &str| delivery::FOLDER.starts_with(it) || it.starts_with(delivery::FOLDER);
+        if let Some(prefix) = prefixes.iter().find(|it| has_reports(it)) {
             self.warn(format!(
                 "kv_replication.prefixes has {prefix:?}, so this datacenter refuses the reports of `env` and `template`. If \
                  they use -report, leave {} out",
                 delivery::FOLDER
             ));
         }
-        server.then_some(KvReplication {
+        Some(KvReplication {
             source,
             prefixes,
             token: self.settings.some_text("kv_replication.token").map(|it| Secret(it).owned()),

@@ -370,12 +370,18 @@ fn the_rules_for_the_history_of_all_sources_apply() {
 
 #[test]
 fn a_replica_of_the_reports_is_named() {
-    for (prefix, is_named) in
-        [("", true), ("delivery/", true), ("config/", false), ("delivery2/", false)]
-    {
+    for (prefix, server, is_named) in [
+        ("", true, true),
+        ("delivery/", true, true),
+        ("delivery/shop/", true, true),
+        ("delivery/", false, false),
+        ("config/", true, false),
+        ("delivery2/", true, false),
+    ] {
+        let role = format!(r#"data_dir = "/nowhere" server = {server}"#);
         let text =
             format!(r#"kv_replication {{ source_datacenter = "dc2" prefixes = ["{prefix}"] }}"#);
-        let warnings = build(&["data_dir = \"/nowhere\" server = true", &text]).unwrap().warnings;
+        let warnings = build(&[&role, &text]).unwrap().warnings;
         assert_eq!(
             warnings.iter().any(|it| it.contains("leave delivery/ out")),
             is_named,

@@ -37,15 +37,22 @@ fn shell_syntax_in(words: &[String]) -> Option<&String> {
     if program.contains(['=', ' ']) && !Path::new(program).exists() {
         return Some(program);
     }
-    let mut has_shell = false;
-    for [previous, word] in words.array_windows() {
-        has_shell |= SHELLS.iter().any(|it| Path::new(previous).ends_with(it));
-        let is_script = has_shell && previous == "-c";
-        if !is_script && is_for_shell(word) {
+    for (place, word) in words.iter().enumerate().skip(1) {
+        if is_for_shell(word) && !awaits_script(&words[..place]) {
             return Some(word);
         }
     }
     None
+}
+
+/// Whether the words end with a shell and only options, the last of which is `-c`, or a group such as `-lc`.
+fn awaits_script(words: &[String]) -> bool {
+    let [earlier @ .., option] = words else { return false };
+    let Some(program) = earlier.iter().rfind(|it| !it.starts_with('-')) else { return false };
+    let is_short_option = option.starts_with('-') && !option.starts_with("--");
+    is_short_option
+        && option.ends_with('c')
+        && SHELLS.iter().any(|it| Path::new(program).ends_with(it))
 }
 
 const SHELLS: [&str; 8] = ["ash", "bash", "dash", "fish", "ksh", "sh", "su", "zsh"];

@@ -361,6 +361,35 @@ def _(step: Step, consul: Cluster) -> bool:
     return False
 
 
+@omits("A condition after a new spelling")
+def _(step: Step, consul: Cluster) -> bool:
+    for kind in ("Service", "Check"):
+        respelled: list[list[str]] = []
+        for operation in operations(step, kind, "set", "cas", "delete-cas"):
+            row = operation[kind]
+            if kind == "Service":
+                name = [operation["Node"], row.get("ID") or row["Service"]]
+            else:
+                name = [row["Node"], row.get("CheckID") or row["Name"]]
+            folded = [it.lower() for it in name]
+            if operation["Verb"] != "set" and folded in respelled:
+                return True
+            for stored in stored_names(kind, name[0], consul):
+                if stored != name and [it.lower() for it in stored] == folded:
+                    respelled.append(folded)
+    return False
+
+
+def stored_names(kind: str, node: str, consul: Cluster) -> list[list[str]]:
+    """The node and the id of each service or check of a node, as Consul spells them."""
+    if kind == "Check":
+        return [
+            [it["Node"], it["CheckID"]] for it in consul.manage("GET", f"/v1/health/node/{node}")
+        ]
+    stored = consul.manage("GET", f"/v1/catalog/node/{node}")
+    return [[stored["Node"]["Node"], it] for it in stored["Services"]] if stored else []
+
+
 @rewrites("Repeated records")
 def _(step: Step, answer: Answer) -> Answer:
     if step.verb != "DNS":
@@ -436,6 +465,14 @@ def _(step: Step, consul: Cluster) -> bool:
     return any(re.fullmatch(hidden.get("Node", ""), it) for it in nodes) or bool(
         "Service" in hidden and reads_service
     )
+
+
+@omits("A forbidden node by its id")
+def _(step: Step, consul: Cluster) -> bool:
+    hidden = HIDDEN.get(step.token, {}).get("Node")
+    ids = [it["Node"]["ID"] for it in operations(step, "Node", "get") if "ID" in it["Node"]]
+    nodes = consul.manage("GET", "/v1/catalog/nodes") if hidden and ids else []
+    return any(hidden and it["ID"] in ids and re.fullmatch(hidden, it["Node"]) for it in nodes)
 
 
 @omits("Forbidden writes without an effect")

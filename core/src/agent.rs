@@ -200,6 +200,7 @@ impl Agent {
 
     /// Processes one input. [`poll_output`](Self::poll_output) returns the consequences.
     pub fn handle(&mut self, now: Instant, input: Input) {
+        self.detect_stall(now);
         match Timing::of(&input) {
             Timing::WhileActing if !self.is_acting() => return self.postpone(input),
             Timing::WhileActing | Timing::AtOnce => self.cx.advance(now),
@@ -269,7 +270,6 @@ impl Agent {
     }
 
     fn on_wall_clock(&mut self, now: Instant, wall: WallTime) {
-        self.detect_stall(now);
         if !self.cx.follow_clock(now, wall) {
             return;
         }
@@ -281,6 +281,7 @@ impl Agent {
 
     /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
+        self.detect_stall(now);
         self.cx.advance(now);
         self.handle_identity_timeout();
         if !self.is_acting() {

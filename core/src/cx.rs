@@ -10,6 +10,7 @@ pub(crate) mod outage;
 pub(crate) mod own_writes;
 pub(crate) mod pending;
 pub(crate) mod rechecks;
+mod stalls;
 pub(crate) mod tolerated;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +34,7 @@ use self::calls::{CallResult, Calls, Origin, Target};
 use self::directory::ServerDirectory;
 use self::own_writes::{Next, OwnWrites};
 use self::pending::{Pending, PendingRequests};
+use self::stalls::Stalls;
 use self::tolerated::Tolerated;
 use crate::contract::config::Config;
 use crate::contract::event::Event;
@@ -64,6 +66,7 @@ pub(crate) struct Cx {
     pub(crate) is_read_replica: bool,
     /// `None`: the shell has given no entropy for them.
     pub(crate) own_writes: Option<OwnWrites>,
+    pub(crate) stalls: Stalls,
     calls: Calls,
     tolerated: Tolerated,
     /// Whether a client has asked this agent over DNS for a service or a node.
@@ -92,6 +95,7 @@ impl Cx {
             origin: None,
             is_read_replica: false,
             own_writes: None,
+            stalls: Stalls::default(),
             security_version: 0,
             denied_count: 0,
             is_evicted: false,

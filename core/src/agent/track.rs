@@ -20,14 +20,11 @@ impl Agent {
         self.cx.own_writes.get_or_insert_with(|| OwnWrites::new(entropy));
     }
 
-    /// Notices that this agent did not run while a timer was due. Call this before the inputs of a step.
+    /// Notices that this agent did not run while a timer was due. It can stall between any two inputs of a step.
     pub(super) fn detect_stall(&mut self, now: Instant) {
         let last_step = self.cx.now();
-        if last_step + TRANSIT_MAX < now
-            && self.poll_timeout() + TRANSIT_MAX < now
-            && let Some(writes) = &mut self.cx.own_writes
-        {
-            writes.on_stall(last_step..now);
+        if last_step + TRANSIT_MAX < now && self.poll_timeout() + TRANSIT_MAX < now {
+            self.cx.stalls.record(last_step..now);
         }
     }
 
@@ -49,7 +46,7 @@ impl Agent {
         let deadline = cx.wait_deadline(cx.config().write_max.min(INQUIRY_MAX / 2), wait_max);
         let now = (cx.now(), cx.wall());
         match &mut cx.own_writes {
-            Some(writes) => writes.begin(id, call, order, now, deadline),
+            Some(writes) => writes.begin(id, call, order, now, deadline, &cx.stalls),
             None => call,
         }
     }

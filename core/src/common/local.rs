@@ -115,7 +115,7 @@ impl LocalSync {
         {
             return cx.fail(id, error);
         }
-        if let Err(error) = self.last_writes.admit(now, &call, order) {
+        if let Err(error) = self.last_writes.admit(now, &call, order, &cx.stalls) {
             return cx.fail(id, error);
         }
         if let AgentCall::SetToken(purpose, token) = call {

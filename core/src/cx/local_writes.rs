@@ -1,5 +1,5 @@
 //! The [order](super#the-order-of-writes) of the writes to this agent's own services and checks. They can overtake each other
-//! while they wait for the servers to describe their tokens.
+//! while they wait for the servers to describe their tokens, and in the sockets during a stall.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::time::Instant;
 
+use super::stalls::Stalls;
 use crate::wire::tracking::WriteOrder;
 
 /// When the last write of each object has arrived.
@@ -38,11 +39,14 @@ impl LastWrites {
         now: Instant,
         call: &AgentCall,
         order: WriteOrder,
+        stalls: &Stalls,
     ) -> Result<(), Error> {
         let Some((kind, id)) = object_of(call) else { return Ok(()) };
         let id = fnv1a(id.as_bytes());
         let arrived = if let WriteOrder::Since(it) = order { it } else { now };
-        if arrived < self.arrivals.get(&(kind, id)).copied().unwrap_or(self.complete_since) {
+        let overtaken_since = stalls.overtaken_since(arrived).filter(|_| order != WriteOrder::Any);
+        let earliest = overtaken_since.unwrap_or(arrived);
+        if earliest < self.arrivals.get(&(kind, id)).copied().unwrap_or(self.complete_since) {
             return Err(Error::Superseded);
         }
         if OBJECTS_MAX <= self.arrivals.len() {
@@ -98,15 +102,22 @@ fn a_delayed_write_is_superseded_only_by_a_later_one_for_the_same_object() {
         status: Status::Passing,
         output: String::new(),
     };
-    let mut writes = LastWrites::default();
-    assert_eq!(writes.admit(at(5), &report("a"), WriteOrder::Since(at(2))), Ok(()));
-    assert_eq!(writes.admit(at(5), &report("a"), WriteOrder::Since(at(3))), Ok(()));
-    assert_eq!(writes.admit(at(5), &report("a"), WriteOrder::Since(at(1))), Err(Error::Superseded));
-    assert_eq!(writes.admit(at(5), &report("b"), WriteOrder::Since(at(1))), Ok(()));
-    assert_eq!(writes.admit(at(5), &report("a"), WriteOrder::Any), Ok(()));
+    let (mut writes, mut stalls) = (LastWrites::default(), Stalls::default());
+    stalls.record(at(8)..at(9));
+    let mut admit = |secs, id: &str, order| writes.admit(at(secs), &report(id), order, &stalls);
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(2))), Ok(()));
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(3))), Ok(()));
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(1))), Err(Error::Superseded));
+    assert_eq!(admit(5, "b", WriteOrder::Since(at(1))), Ok(()));
+    assert_eq!(admit(5, "a", WriteOrder::Any), Ok(()));
 
     for n in 0..OBJECTS_MAX {
-        assert_eq!(writes.admit(at(6), &report(&n.to_string()), WriteOrder::New), Ok(()));
+        assert_eq!(admit(6, &n.to_string(), WriteOrder::New), Ok(()));
     }
-    assert_eq!(writes.admit(at(7), &report("a"), WriteOrder::Since(at(4))), Err(Error::Superseded));
+    assert_eq!(admit(7, "a", WriteOrder::Since(at(4))), Err(Error::Superseded));
+
+    assert_eq!(admit(9, "a", WriteOrder::New), Ok(()));
+    assert_eq!(admit(9, "a", WriteOrder::New), Err(Error::Superseded));
+    assert_eq!(admit(9, "a", WriteOrder::Any), Ok(()));
+    assert_eq!(admit(10, "a", WriteOrder::New), Ok(()));
 }

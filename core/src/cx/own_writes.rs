@@ -1,7 +1,6 @@
 //! The writes that this agent has taken, until their clients have a reply.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use tribune_api::endpoint::Kind;
 use tribune_api::error::Error;
@@ -13,6 +12,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::receipt::{Arrival, INQUIRY_MAX, Mark};
 
+use super::stalls::Stalls;
 use crate::contract::call::{Call, inquiry_entry};
 use crate::contract::reply::{Reply, Restart};
 use crate::view::render::RequestId;
@@ -39,8 +39,6 @@ pub(crate) struct OwnWrites {
     last_number: u64,
     /// Counts down, because the ids of the shell count up.
     last_call: RequestId,
-    /// The last time in which this agent did not run. Writes may have waited in their sockets since its start.
-    stall: Range<Instant>,
     /// Until then, the wall clock seems to be behind that of the leader.
     distrusts_clock_until: Instant,
 }
@@ -56,6 +54,8 @@ struct OwnWrite {
     /// The error of the last attempt, while its outcome is open.
     doubt: Option<Error>,
     arrived: Instant,
+    /// Its client has not sent it before this time.
+    earliest: Instant,
     /// Unlike the agent's own clock, this one goes on while the machine is suspended.
     began: WallTime,
     deadline: Instant,
@@ -91,14 +91,8 @@ impl OwnWrites {
             entropy: Secret(entropy),
             last_number: 0,
             last_call: RequestId(u64::MAX),
-            stall: Instant::START..Instant::START,
             distrusts_clock_until: Instant::START,
         }
-    }
-
-    /// This agent has not run during this time, although it had work.
-    pub(crate) const fn on_stall(&mut self, stall: Range<Instant>) {
-        self.stall = stall;
     }
 
     /// Takes the write of a client, which waits until `deadline`. Returns the call to execute instead.
@@ -109,6 +103,7 @@ impl OwnWrites {
         order: WriteOrder,
         (now, began): (Instant, WallTime),
         mut deadline: Instant,
+        stalls: &Stalls,
     ) -> Call {
         let original = if let Call::Write(write) = &call {
             Original::Write(write.clone())
@@ -127,7 +122,8 @@ impl OwnWrites {
         let mut tracking = self.next_attempt(at, &original, began);
         let arrived = if let WriteOrder::Since(it) = order { it } else { now };
         if order != WriteOrder::Any && !original.waits_for_lock() {
-            tracking.mark.arrival = Some(self.arrival(arrived, tracking.mark.number, (now, began)));
+            let number = tracking.mark.number;
+            tracking.mark.arrival = Some(self.arrival(arrived, number, now, began, stalls));
         }
         self.lanes[at].1 = Some(Box::new(OwnWrite {
             client,
@@ -136,6 +132,7 @@ impl OwnWrites {
             tracking: Some(tracking),
             doubt: None,
             arrived,
+            earliest: stalls.earliest(arrived),
             began,
             deadline,
             wake_at: Instant::NEVER,
@@ -147,20 +144,22 @@ impl OwnWrites {
     }
 
     /// Describes when a write has `arrived`, whose first attempt has this number.
-    fn arrival(&self, arrived: Instant, number: u64, (now, wall): (Instant, WallTime)) -> Arrival {
+    fn arrival(
+        &self,
+        arrived: Instant,
+        number: u64,
+        now: Instant,
+        wall: WallTime,
+        stalls: &Stalls,
+    ) -> Arrival {
         let wall_at = |it| wall - now.since(it);
         let trusts_clock = self.distrusts_clock_until <= now;
         Arrival {
             number: if arrived == now { number } else { first_number_at(wall_at(arrived)) },
-            earliest: trusts_clock.then(|| wall_at(self.earliest(arrived))),
+            earliest: trusts_clock.then(|| wall_at(stalls.earliest(arrived))),
             waited_ms: 0,
+            overtaken_from: stalls.overtaken_since(arrived).map(|it| first_number_at(wall_at(it))),
         }
-    }
-
-    /// The earliest time at which a client may have sent a write that has `arrived`.
-    fn earliest(&self, arrived: Instant) -> Instant {
-        let follows_stall = !self.stall.is_empty() && arrived < self.stall.end + BACKLOG_MAX;
-        if follows_stall { arrived.min(self.stall.start) } else { arrived }
     }
 
     /// The mark for the next changes of the agent's own rows.
@@ -198,11 +197,8 @@ impl OwnWrites {
         let client = write.client;
         debug_assert!(id == client || write.call == Some(id), "an earlier call has a position");
         let Some(pause) = write.on_result(wall, result) else {
-            let arrived = write.arrived;
             // The leader takes a write for late that has only just arrived.
-            if matches!(result, Err(Error::Superseded))
-                && now < self.earliest(arrived) + TRANSIT_MAX
-            {
+            if matches!(result, Err(Error::Superseded)) && now < write.earliest + TRANSIT_MAX {
                 self.distrusts_clock_until = now + DISTRUST;
             }
             self.remove(client);
@@ -333,9 +329,6 @@ impl Original {
         bug!(D04) && matches!(self, Self::Forward(..))
     }
 }
-
-/// After a stall, an agent reads the requests that have waited in its sockets within this time.
-const BACKLOG_MAX: Duration = Duration::from_millis(250);
 
 /// A clock that is behind costs one refused attempt in this time.
 const DISTRUST: Duration = Duration::from_secs(60);

@@ -1,10 +1,13 @@
 //! The leader's part in the [order of writes](crate::wire::tracking#the-order-of-writes): it refuses a delayed write if its log has
 //! a later one for the same object.
 //!
-//! Two writes of one agent are compared by their numbers. For a write of another agent, the leader knows the latest time at
-//! which it can have arrived, by the leader's own clock. The delayed write counts from its earliest time, which is the earlier
-//! one of two estimates: the clock of its agent, and the time for which agents have held it back. So a wrong clock can
-//! let a write through only if a network or a frozen agent has delayed it.
+//! Two writes of one agent are compared by their numbers. But an agent reads its sockets in any order after a stall, so the
+//! writes that it has read just before then count as later.
+//!
+//! For a write of another agent, the leader knows the latest time at which it can have arrived, by the leader's own clock.
+//! The delayed write counts from its earliest time, which is the earlier one of two estimates: the clock of its agent, and the
+//! time for which agents have held it back. So a wrong clock can let a write through only if a network or a frozen agent has
+//! delayed it.
 //!
 //! Writes that are not delayed cost nothing. The first delayed one makes the leader read the end of its log.
 //!
@@ -65,15 +68,18 @@ impl RecentWrites {
         let Some(Mark { lane, arrival: Some(arrival), .. }) = mark else { return false };
         let latest = latest(arrival, now);
         let earliest = arrival.earliest.map_or(latest, |it| it.min(latest));
-        if arrival.waited_ms == 0 && now <= earliest + TRANSIT_MAX || bug!(X07) {
+        let has_waited = arrival.waited_ms != 0 || arrival.overtaken_from.is_some();
+        if !has_waited && now <= earliest + TRANSIT_MAX || bug!(X07) {
             return false;
         }
         let objects = objects::of(entry, Role::Delayed);
         if objects.is_empty() {
             return false;
         }
+        let first_later =
+            arrival.overtaken_from.unwrap_or_else(|| arrival.number.saturating_add(1));
         let is_later = |other: &LastWrite| match other.origin {
-            Some((agent, number)) if agent == agent_of(lane) => arrival.number < number,
+            Some((agent, number)) if agent == agent_of(lane) => first_later <= number,
             Some(_) | None => earliest <= other.latest,
         };
         !self.cover(raft, earliest) || objects.iter().any(|it| self.overlapping(it).any(is_later))

@@ -56,6 +56,9 @@ pub struct Arrival {
     /// For how many milliseconds agents have held it back since. The time in sockets and networks is not counted.
     #[n(2)]
     pub waited_ms: u32,
+    /// After a stall of that agent, its writes from this number on may have overtaken it in the sockets.
+    #[n(3)]
+    pub overtaken_from: Option<u64>,
 }
 
 impl Mark {

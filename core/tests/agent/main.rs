@@ -21,6 +21,7 @@ mod query;
 mod replication;
 mod server;
 mod session;
+mod stalls;
 mod suspend;
 mod unknown_health;
 mod upgrade;

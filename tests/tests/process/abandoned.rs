@@ -81,6 +81,33 @@ fn when_the_leader_freezes_an_abandoned_write_is_stored_but_overwrites_no_later_
 
 #[test]
 #[ignore = "use .ci/run processes"]
+fn writes_that_wait_at_a_frozen_agent_do_not_overwrite_the_last_one() {
+    let all = Datacenter::start(Mode::Secure);
+    let check = json!({ "Name": "c", "TTL": "10m" }).to_string();
+    for agent in [&all.client].into_iter().chain(&all.servers) {
+        assert_eq!(agent.put("/v1/agent/check/register", &check).status, 200);
+        for (path, stored) in
+            [("/v1/kv/a", "/v1/kv/a?raw"), ("/v1/agent/check/update/c", "/v1/agent/checks")]
+        {
+            let body = |text| json!({ "Status": "passing", "Output": text }).to_string();
+            agent.freeze();
+            for _ in 0..10 {
+                abandon(agent, path, &body("abandoned"));
+            }
+            let mut last = send(agent, "PUT", path, &body("last"));
+            agent.signal("CONT");
+            let mut status = [0; 12];
+            last.read_exact(&mut status).unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200");
+            thread::sleep(LATE_MAX);
+            let stored = agent.get(stored);
+            assert!(stored.text().contains(r#""last""#), "{path}: {}", stored.text());
+        }
+    }
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
 fn a_write_that_is_abandoned_in_an_outage_is_stored_unless_its_token_is_gone() {
     let mut all = Datacenter::start(Mode::Secure);
     assert_eq!(all.client.put("/v1/kv/closed", "old").status, 200);

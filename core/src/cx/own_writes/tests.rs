@@ -13,8 +13,18 @@ fn mark_of(call: Call) -> Mark {
 }
 
 fn begin(writes: &mut OwnWrites, id: u64, order: WriteOrder, millis: u64) -> Mark {
+    begin_after(&Stalls::default(), writes, id, order, millis)
+}
+
+fn begin_after(
+    stalls: &Stalls,
+    writes: &mut OwnWrites,
+    id: u64,
+    order: WriteOrder,
+    millis: u64,
+) -> Mark {
     let write = inquiry_entry(WriteAnswer::Bool, false);
-    mark_of(writes.begin(RequestId(id), write, order, at(millis), Instant::NEVER))
+    mark_of(writes.begin(RequestId(id), write, order, at(millis), Instant::NEVER, stalls))
 }
 
 /// Ends a call with an error, and returns the next one.
@@ -59,12 +69,14 @@ fn a_write_counts_from_the_start_of_its_wait_or_of_a_stall() {
     let waited = begin(&mut writes, 1, WriteOrder::Since(at(100).0), 400).arrival.unwrap();
     assert_eq!((waited.earliest, waited.waited_ms), (Some(at(100).1), 300));
 
-    writes.on_stall(at(500).0..at(3_000).0);
-    for (id, millis, earliest) in [(2, 3_010, 500), (3, 4_000, 4_000)] {
-        let arrival = begin(&mut writes, id, WriteOrder::New, millis).arrival.unwrap();
+    let mut stalls = Stalls::default();
+    stalls.record(at(500).0..at(3_000).0);
+    for (id, millis, earliest) in [(2, 3_010, 500), (3, 5_000, 5_000)] {
+        let arrival =
+            begin_after(&stalls, &mut writes, id, WriteOrder::New, millis).arrival.unwrap();
         assert_eq!((arrival.earliest, arrival.waited_ms), (Some(at(earliest).1), 0));
     }
-    assert_eq!(begin(&mut writes, 4, WriteOrder::Any, 4_000).arrival, None);
+    assert_eq!(begin(&mut writes, 4, WriteOrder::Any, 5_000).arrival, None);
 }
 
 #[test]

@@ -48,7 +48,12 @@ fn deregister(node: &str, id: &str) -> Command {
 /// The mark of a write that has arrived at an agent at this time, and has waited there until now.
 fn delayed(agent: u128, arrived: u64) -> Mark {
     let (number, waited_ms) = (arrived << 20, (NOW.0 - arrived) as u32);
-    let arrival = Some(Arrival { number, earliest: Some(WallTime(arrived)), waited_ms });
+    let arrival = Some(Arrival {
+        number,
+        earliest: Some(WallTime(arrived)),
+        waited_ms,
+        overtaken_from: None,
+    });
     Mark { lane: Uuid(agent << 96), number, is_inquiry: false, arrival }
 }
 

@@ -89,6 +89,20 @@ impl World {
         }
     }
 
+    /// Lets a paused agent handle its timeouts, but none of the queued inputs.
+    pub fn resume_briefly(&mut self, name: &str) {
+        let backlog = self.hosts.get_mut(name).unwrap().backlog.take();
+        self.step(name, |_| {});
+        self.hosts.get_mut(name).unwrap().backlog = backlog;
+    }
+
+    /// Lets a paused agent finish the step in which it was paused: it gets an input before it reads the wall clock.
+    pub fn finish_step(&mut self, name: &str) {
+        let time = self.time();
+        let shell = self.hosts.get_mut(name).unwrap().shell.as_mut().unwrap();
+        shell.agent.handle(shell.clock(time), Input::DnsUsed);
+    }
+
     /// Lets the wall clock of a host jump ahead, as it does in a suspend.
     pub fn advance_wall_clock(&mut self, name: &str, by: Duration) {
         self.hosts.get_mut(name).unwrap().ahead += by;

@@ -36,6 +36,16 @@ impl World {
         (name.to_owned(), id)
     }
 
+    /// Sends an HTTP request whose client has gone when the agent reads it.
+    pub fn abandon(&mut self, name: &str, method: Method, target: &str, body: &str) {
+        let id = self.next_request();
+        let request = http_request(method, target, body.as_bytes());
+        self.step(name, move |it| {
+            it.serve(id, request, Requester::Internal);
+            it.forget(|client| *client == id);
+        });
+    }
+
     pub fn write(&mut self, name: &str, command: Command) -> Ticket {
         self.call(name, write_call(command))
     }

@@ -45,13 +45,13 @@ fn shell_syntax_in(words: &[String]) -> Option<&String> {
     None
 }
 
-/// Whether the words end with a shell and only options, the last of which is `-c`, or a group such as `-lc`.
+/// Whether the words end with a shell and only options, the last of which is `-c`, or a group such as `-lc` or `-ce`.
 fn awaits_script(words: &[String]) -> bool {
     let [earlier @ .., option] = words else { return false };
     let Some(program) = earlier.iter().rfind(|it| !it.starts_with('-')) else { return false };
     let is_short_option = option.starts_with('-') && !option.starts_with("--");
     is_short_option
-        && option.ends_with('c')
+        && option.contains('c')
         && SHELLS.iter().any(|it| Path::new(program).ends_with(it))
 }
 

@@ -87,7 +87,9 @@ fn several_words_are_a_program_with_its_arguments_and_one_is_a_line() {
         run("", &["wc", "-c", "$FILE"]).ends(1, "quote the whole command as one word");
         let script = format!("$(echo echo) $((6 * 7)){end}");
         run("", &["env", "/bin/sh", "-e", "-c", &script]).ends(code, "42");
-        run("", &["sh", "-ec", &script]).ends(code, "42");
+        for group in ["-ec", "-ce"] {
+            run("", &["sh", group, &script]).ends(code, "42");
+        }
         run("", &["sh", "deploy.sh", "-c", "$FILE"]).ends(1, "quote the whole command as one word");
     }
     desk.run("env -once -prefix=a/ true && true").ends(15, "Quote the whole command as one word");

@@ -190,6 +190,10 @@ fn bash_completes_keys_services_and_nodes_as_they_must_be_typed() {
         200
     );
     agent.run(&["services", "register", "-name=web", "-id=web-1"]);
+    // Any server may answer a completion.
+    eventually("each server has the service", || {
+        all.servers.iter().all(|it| it.get("/v1/catalog/services?stale").text().contains("web"))
+    });
     // Each line has the text that bash replaces.
     let cases = [
         ("kv get ap", "ap", "app/"),

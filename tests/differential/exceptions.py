@@ -374,20 +374,33 @@ def _(step: Step, consul: Cluster) -> bool:
             folded = [it.lower() for it in name]
             if operation["Verb"] != "set" and folded in respelled:
                 return True
-            for stored in stored_names(kind, name[0], consul):
-                if stored != name and [it.lower() for it in stored] == folded:
+            if operation["Verb"] == "delete-cas":
+                continue
+            for spelling, stored in stored_rows(kind, name[0], consul):
+                is_respelled = spelling != name and [it.lower() for it in spelling] == folded
+                if is_respelled and content_of(kind, stored) == content_of(kind, row):
                     respelled.append(folded)
     return False
 
 
-def stored_names(kind: str, node: str, consul: Cluster) -> list[list[str]]:
-    """The node and the id of each service or check of a node, as Consul spells them."""
+def stored_rows(kind: str, node: str, consul: Cluster) -> list[tuple[list[str], Json]]:
+    """Each service or check of a node, after the node and the id as Consul spells them."""
     if kind == "Check":
-        return [
-            [it["Node"], it["CheckID"]] for it in consul.manage("GET", f"/v1/health/node/{node}")
-        ]
+        checks = consul.manage("GET", f"/v1/health/node/{node}")
+        return [([it["Node"], it["CheckID"]], it) for it in checks]
     stored = consul.manage("GET", f"/v1/catalog/node/{node}")
-    return [[stored["Node"]["Node"], it] for it in stored["Services"]] if stored else []
+    services = stored["Services"].values() if stored else []
+    return [([stored["Node"]["Node"], it["ID"]], it) for it in services]
+
+
+def content_of(kind: str, row: Json) -> list[Json]:
+    """The fields of a service or a check that the sequences write, without its id and node."""
+    if kind == "Check":
+        service = row.get("ServiceID", "").lower()
+        return [row["Name"], row["Status"], row.get("Output", ""), service]
+    names = ["Service", "Tags", "Address", "Port", "Meta", "TaggedAddresses", "EnableTagOverride"]
+    weights = row.get("Weights", {"Passing": 1, "Warning": 1})
+    return [weights, *(row.get(it) or None for it in names)]
 
 
 @rewrites("Repeated records")
@@ -470,9 +483,12 @@ def _(step: Step, consul: Cluster) -> bool:
 @omits("A forbidden node by its id")
 def _(step: Step, consul: Cluster) -> bool:
     hidden = HIDDEN.get(step.token, {}).get("Node")
-    ids = [it["Node"]["ID"] for it in operations(step, "Node", "get") if "ID" in it["Node"]]
-    nodes = consul.manage("GET", "/v1/catalog/nodes") if hidden and ids else []
-    return any(hidden and it["ID"] in ids and re.fullmatch(hidden, it["Node"]) for it in nodes)
+    if hidden is None:
+        return False
+    rows = [it["Node"] for it in operations(step, "Node", "get")]
+    ids = [it["ID"] for it in rows if "ID" in it and not re.fullmatch(hidden, it["Node"])]
+    nodes = consul.manage("GET", "/v1/catalog/nodes") if ids else []
+    return any(it["ID"] in ids and re.fullmatch(hidden, it["Node"]) for it in nodes)
 
 
 @omits("Forbidden writes without an effect")

@@ -68,6 +68,10 @@ pub(super) async fn run(
             }
             Action::Execute(task) => {
                 let result = execute(agent, exchange, task, api).await;
+                if matches!(result, Err(Error::Superseded)) {
+                    // The agent may have replied before the connection has looked behind the request for its end.
+                    tokio::task::yield_now().await;
+                }
                 if result.is_err() && has_input_ended() {
                     exchange.on_input_ended();
                 }

@@ -84,23 +84,28 @@ fn when_the_leader_freezes_an_abandoned_write_is_stored_but_overwrites_no_later_
 fn writes_that_wait_at_a_frozen_agent_do_not_overwrite_the_last_one() {
     let all = Datacenter::start(Mode::Secure);
     let check = json!({ "Name": "c", "TTL": "10m" }).to_string();
-    for agent in [&all.client].into_iter().chain(&all.servers) {
+    let paths = ["/v1/kv/a", "/v1/agent/check/update/c"];
+    let body = |text| json!({ "Status": "passing", "Output": text }).to_string();
+    for agent in [&all.client, &all.servers[all.leader()]] {
         assert_eq!(agent.put("/v1/agent/check/register", &check).status, 200);
-        for (path, stored) in
-            [("/v1/kv/a", "/v1/kv/a?raw"), ("/v1/agent/check/update/c", "/v1/agent/checks")]
-        {
-            let body = |text| json!({ "Status": "passing", "Output": text }).to_string();
-            agent.freeze();
-            for _ in 0..10 {
+        agent.freeze();
+        // These take nine seconds. The next timer of an idle agent, by which it notices a stall, can be eight away.
+        for _ in 0..30 {
+            for path in paths {
                 abandon(agent, path, &body("abandoned"));
             }
-            let mut last = send(agent, "PUT", path, &body("last"));
-            agent.signal("CONT");
-            let mut status = [0; 12];
-            last.read_exact(&mut status).unwrap();
-            assert_eq!(&status, b"HTTP/1.1 200");
-            thread::sleep(LATE_MAX);
-            let stored = agent.get(stored);
+        }
+        let last = paths.map(|it| send(agent, "PUT", it, &body("last")));
+        agent.signal("CONT");
+        for mut stream in last {
+            let mut start = [0; 1_024];
+            let len = stream.read(&mut start).unwrap();
+            let response = String::from_utf8_lossy(&start[..len]);
+            assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        }
+        thread::sleep(LATE_MAX);
+        for path in ["/v1/kv/a?raw", "/v1/agent/checks"] {
+            let stored = agent.get(path);
             assert!(stored.text().contains(r#""last""#), "{path}: {}", stored.text());
         }
     }

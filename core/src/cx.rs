@@ -10,7 +10,7 @@ pub(crate) mod outage;
 pub(crate) mod own_writes;
 pub(crate) mod pending;
 pub(crate) mod rechecks;
-mod stalls;
+pub(crate) mod stalls;
 pub(crate) mod tolerated;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -80,5 +80,5 @@ pub use view::{Freshness, View, ViewVersion};
 pub use wire::message::ServerMessage;
 pub use wire::pool_kind::PoolKind;
 pub use wire::server_tags::ORDERS_WRITES_TAG;
-pub use wire::tracking::{Tracking, WriteOrder};
+pub use wire::tracking::{Reception, Tracking, WriteOrder};
 pub use wire::{identity, message, rpc, subscription};

@@ -7,6 +7,7 @@
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
@@ -94,6 +95,11 @@ pub trait Listener: Send + 'static {
     /// Returns a connection as a socket of the operating system, if it is plain TCP.
     fn into_tcp(stream: Self::Stream) -> Result<TcpStream, Self::Stream> {
         Err(stream)
+    }
+
+    /// Returns the socket of the operating system that carries a connection, if it has one.
+    fn descriptor(_stream: &Self::Stream) -> Option<RawFd> {
+        None
     }
 }
 
@@ -206,6 +212,10 @@ impl Listener for TcpListener {
         Ok(stream)
     }
 
+    fn descriptor(stream: &TcpStream) -> Option<RawFd> {
+        Some(stream.as_raw_fd())
+    }
+
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.local_addr()
     }
@@ -218,6 +228,10 @@ impl Listener for UnixListener {
     async fn accept(&self) -> io::Result<(UnixStream, Peer)> {
         let (stream, _) = self.accept().await?;
         Ok((stream, Peer { address: UNIX_ADDRESS }))
+    }
+
+    fn descriptor(stream: &UnixStream) -> Option<RawFd> {
+        Some(stream.as_raw_fd())
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -4,10 +4,11 @@
 //! they can be tested without a Mac.
 //!
 //! On macOS, the limit of open files is 10,240, the node id is always random, and the metrics of the process's memory
-//! and processor time are missing.
+//! and processor time are missing. The agent can only estimate how long a write has waited in its socket.
 
 pub mod machine;
 pub(crate) mod memory;
+pub(crate) mod socket;
 pub(crate) mod udp;
 
 use std::fs::{self, File};

@@ -434,7 +434,7 @@ fn each_input_of_the_shell_is_simulated_or_a_stated_gap() {
 }
 
 #[test]
-fn unsafe_code_is_in_one_file() {
+fn unsafe_code_is_in_two_files() {
     let mut found = Vec::new();
     for file in sources() {
         let text = fs::read_to_string(&file).unwrap();
@@ -447,8 +447,9 @@ fn unsafe_code_is_in_one_file() {
             found.push(file);
         }
     }
-    let found: Vec<_> = found.iter().map(|it| it.strip_prefix(root()).unwrap()).collect();
-    assert_eq!(found, [Path::new("io/src/disk/wal/segment.rs")]);
+    let mut found: Vec<_> = found.iter().map(|it| it.strip_prefix(root()).unwrap()).collect();
+    found.sort_unstable();
+    assert_eq!(found, ["io/src/disk/wal/segment.rs", "io/src/platform/socket.rs"].map(Path::new));
 }
 
 /// The layers of `io` from the bottom, each with its modules. A module may import its own layer and those below.

@@ -10,6 +10,7 @@ use super::Agent;
 use crate::contract::call::Call;
 use crate::cx::own_writes::{Next, OwnWrites};
 use crate::cx::pending::{PendingWrite, ServerRequest};
+use crate::cx::stalls::Stalls;
 use crate::view::render::RequestId;
 use crate::wire::rpc::{Forward, Request};
 use crate::wire::tracking::{TRANSIT_MAX, WriteOrder};
@@ -36,17 +37,25 @@ impl Agent {
         wait_max: Option<Duration>,
         order: WriteOrder,
     ) -> Call {
-        if let (Call::Tracked(_, mark), WriteOrder::Since(arrived)) = (&mut call, order) {
+        if let (Call::Tracked(_, mark), WriteOrder::Since(arrived, _)) = (&mut call, order) {
             mark.add_wait(self.cx.now().since(arrived));
         }
         if !self.gets_receipt(&call) {
             return call;
         }
+        let is_single = matches!(call, Call::Write(_)) && self.is_single_server();
         let cx = &mut self.cx;
+        // A single server fails only together with the connections of its clients, so it marks only a delayed write, for
+        // its order. A stall is no reason: it would make the server's own unmarked writes count as later ones.
+        let stalls = if is_single { &Stalls::default() } else { &cx.stalls };
+        let timing = stalls.timing(cx.now(), order);
+        if is_single && timing.is_none_or(|it| it.earliest == cx.now()) {
+            return call;
+        }
         let deadline = cx.wait_deadline(cx.config().write_max.min(INQUIRY_MAX / 2), wait_max);
         let now = (cx.now(), cx.wall());
         match &mut cx.own_writes {
-            Some(writes) => writes.begin(id, call, order, now, deadline, &cx.stalls),
+            Some(writes) => writes.begin(id, call, timing, now, deadline),
             None => call,
         }
     }
@@ -64,7 +73,7 @@ impl Agent {
         self.start_request(id, ServerRequest::Write(write));
     }
 
-    /// Whether a call is a write that should ask for a receipt.
+    /// Whether a call is a write that can get a receipt.
     fn gets_receipt(&self, call: &Call) -> bool {
         if let Call::Forward { forward: Forward { request: Request::Http(it), recipient }, wait } =
             call
@@ -73,11 +82,14 @@ impl Agent {
             return (it.changes() || waits_for_lock) && self.cx.keeps_receipts(recipient);
         }
         let (Call::Write(_), Some(server)) = (call, self.role.server()) else { return false };
+        Format::SECOND <= server.store().view().format()
+            || Format::SECOND <= self.cx.announced_format()
+    }
+
+    fn is_single_server(&self) -> bool {
+        let Some(server) = self.role.server() else { return false };
         let (raft, all) = (server.raft(), server.raft().configuration());
-        // A single server fails only together with the connections of its clients.
-        !(raft.is_leader() && all.is_lone_voter(raft.id()) && all.non_voters.is_empty())
-            && (Format::SECOND <= server.store().view().format()
-                || Format::SECOND <= self.cx.announced_format())
+        raft.is_leader() && all.is_lone_voter(raft.id()) && all.non_voters.is_empty()
     }
 
     /// Continues the writes whose last call has left something to do. Returns whether there were any.

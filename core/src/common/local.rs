@@ -115,7 +115,7 @@ impl LocalSync {
         {
             return cx.fail(id, error);
         }
-        if let Err(error) = self.last_writes.admit(now, &call, order, &cx.stalls) {
+        if let Err(error) = self.last_writes.admit(now, &call, cx.stalls.timing(now, order)) {
             return cx.fail(id, error);
         }
         if let AgentCall::SetToken(purpose, token) = call {

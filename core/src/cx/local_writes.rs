@@ -9,8 +9,7 @@ use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::time::Instant;
 
-use super::stalls::Stalls;
-use crate::wire::tracking::WriteOrder;
+use super::stalls::Timing;
 
 /// When the last write of each object has arrived.
 #[derive(Debug, Default)]
@@ -38,14 +37,12 @@ impl LastWrites {
         &mut self,
         now: Instant,
         call: &AgentCall,
-        order: WriteOrder,
-        stalls: &Stalls,
+        timing: Option<Timing>,
     ) -> Result<(), Error> {
         let Some((kind, id)) = object_of(call) else { return Ok(()) };
         let id = fnv1a(id.as_bytes());
-        let arrived = if let WriteOrder::Since(it) = order { it } else { now };
-        let overtaken_since = stalls.overtaken_since(arrived).filter(|_| order != WriteOrder::Any);
-        let earliest = overtaken_since.unwrap_or(arrived);
+        let arrived = timing.map_or(now, |it| it.arrived);
+        let earliest = timing.and_then(|it| it.overtaken_since).unwrap_or(arrived);
         if earliest < self.arrivals.get(&(kind, id)).copied().unwrap_or(self.complete_since) {
             return Err(Error::Superseded);
         }
@@ -96,6 +93,9 @@ fn a_delayed_write_is_superseded_only_by_a_later_one_for_the_same_object() {
     use tribune_base::time::Duration;
     use tribune_state::Status;
 
+    use super::stalls::Stalls;
+    use crate::wire::tracking::WriteOrder;
+
     let at = |secs| Instant::START + Duration::from_secs(secs);
     let report = |id: &str| AgentCall::UpdateTtl {
         id: id.to_owned(),
@@ -104,20 +104,21 @@ fn a_delayed_write_is_superseded_only_by_a_later_one_for_the_same_object() {
     };
     let (mut writes, mut stalls) = (LastWrites::default(), Stalls::default());
     stalls.record(at(8)..at(9));
-    let mut admit = |secs, id: &str, order| writes.admit(at(secs), &report(id), order, &stalls);
-    assert_eq!(admit(5, "a", WriteOrder::Since(at(2))), Ok(()));
-    assert_eq!(admit(5, "a", WriteOrder::Since(at(3))), Ok(()));
-    assert_eq!(admit(5, "a", WriteOrder::Since(at(1))), Err(Error::Superseded));
-    assert_eq!(admit(5, "b", WriteOrder::Since(at(1))), Ok(()));
+    let mut admit =
+        |secs, id: &str, order| writes.admit(at(secs), &report(id), stalls.timing(at(secs), order));
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(2), None)), Ok(()));
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(3), None)), Ok(()));
+    assert_eq!(admit(5, "a", WriteOrder::Since(at(1), None)), Err(Error::Superseded));
+    assert_eq!(admit(5, "b", WriteOrder::Since(at(1), None)), Ok(()));
     assert_eq!(admit(5, "a", WriteOrder::Any), Ok(()));
 
     for n in 0..OBJECTS_MAX {
-        assert_eq!(admit(6, &n.to_string(), WriteOrder::New), Ok(()));
+        assert_eq!(admit(6, &n.to_string(), WriteOrder::New(None)), Ok(()));
     }
-    assert_eq!(admit(7, "a", WriteOrder::Since(at(4))), Err(Error::Superseded));
+    assert_eq!(admit(7, "a", WriteOrder::Since(at(4), None)), Err(Error::Superseded));
 
-    assert_eq!(admit(9, "a", WriteOrder::New), Ok(()));
-    assert_eq!(admit(9, "a", WriteOrder::New), Err(Error::Superseded));
+    assert_eq!(admit(9, "a", WriteOrder::New(None)), Ok(()));
+    assert_eq!(admit(9, "a", WriteOrder::New(None)), Err(Error::Superseded));
     assert_eq!(admit(9, "a", WriteOrder::Any), Ok(()));
-    assert_eq!(admit(10, "a", WriteOrder::New), Ok(()));
+    assert_eq!(admit(10, "a", WriteOrder::New(None)), Ok(()));
 }

@@ -12,13 +12,13 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::receipt::{Arrival, INQUIRY_MAX, Mark};
 
-use super::stalls::Stalls;
+use super::stalls::Timing;
 use crate::contract::call::{Call, inquiry_entry};
 use crate::contract::reply::{Reply, Restart};
 use crate::view::render::RequestId;
 use crate::wire::rpc::{Forward, Request};
 use crate::wire::tracking::{
-    NUMBERS_OF_WAIT, TRANSIT_MAX, Tracking, WriteOrder, agent_of, first_number_at, lane_of, ratchet,
+    NUMBERS_OF_WAIT, TRANSIT_MAX, Tracking, agent_of, first_number_at, lane_of, ratchet,
 };
 
 /// Stands between the clients and the components that execute their writes. The first call for a write has the id of
@@ -100,10 +100,9 @@ impl OwnWrites {
         &mut self,
         client: RequestId,
         call: Call,
-        order: WriteOrder,
+        timing: Option<Timing>,
         (now, began): (Instant, WallTime),
         mut deadline: Instant,
-        stalls: &Stalls,
     ) -> Call {
         let original = if let Call::Write(write) = &call {
             Original::Write(write.clone())
@@ -120,11 +119,10 @@ impl OwnWrites {
         });
         debug_assert!(self.lanes[at].1.is_none(), "a lane has two writes at once");
         let mut tracking = self.next_attempt(at, &original, began);
-        let arrived = if let WriteOrder::Since(it) = order { it } else { now };
-        if order != WriteOrder::Any && !original.waits_for_lock() {
-            let number = tracking.mark.number;
-            tracking.mark.arrival = Some(self.arrival(arrived, number, now, began, stalls));
+        if let Some(timing) = timing.filter(|_| !original.waits_for_lock()) {
+            tracking.mark.arrival = Some(self.arrival(timing, tracking.mark.number, now, began));
         }
+        let (arrived, earliest) = timing.map_or((now, now), |it| (it.arrived, it.earliest));
         self.lanes[at].1 = Some(Box::new(OwnWrite {
             client,
             call: Some(client),
@@ -132,7 +130,7 @@ impl OwnWrites {
             tracking: Some(tracking),
             doubt: None,
             arrived,
-            earliest: stalls.earliest(arrived),
+            earliest,
             began,
             deadline,
             wake_at: Instant::NEVER,
@@ -143,22 +141,16 @@ impl OwnWrites {
         tracking.attach(call)
     }
 
-    /// Describes when a write has `arrived`, whose first attempt has this number.
-    fn arrival(
-        &self,
-        arrived: Instant,
-        number: u64,
-        now: Instant,
-        wall: WallTime,
-        stalls: &Stalls,
-    ) -> Arrival {
+    /// Describes the arrival of a write whose first attempt has this number.
+    fn arrival(&self, timing: Timing, number: u64, now: Instant, wall: WallTime) -> Arrival {
+        let Timing { arrived, earliest, overtaken_since } = timing;
         let wall_at = |it| wall - now.since(it);
         let trusts_clock = self.distrusts_clock_until <= now;
         Arrival {
             number: if arrived == now { number } else { first_number_at(wall_at(arrived)) },
-            earliest: trusts_clock.then(|| wall_at(stalls.earliest(arrived))),
+            earliest: trusts_clock.then(|| wall_at(earliest)),
             waited_ms: 0,
-            overtaken_from: stalls.overtaken_since(arrived).map(|it| first_number_at(wall_at(it))),
+            overtaken_from: overtaken_since.map(|it| first_number_at(wall_at(it))),
         }
     }
 

@@ -36,7 +36,7 @@ use crate::request::fallback::Verdict;
 use crate::view::View;
 use crate::view::render::{Answer, Answers};
 use crate::wire::rpc::{self, Forward, Recipient};
-use crate::wire::tracking::{Tracking, WriteOrder};
+use crate::wire::tracking::{Reception, Tracking, WriteOrder};
 
 /// One request in progress. Execute its [actions](Self::poll) in their order, until [`Action::Respond`]. To cancel the
 /// request, drop it together with its reservations and its task.
@@ -176,7 +176,7 @@ impl<'a> Exchange<'a> {
             cost: None,
             source: Source::View,
             cached: None,
-            order: WriteOrder::New,
+            order: WriteOrder::New(None),
             may_be_abandoned: false,
             actions: VecDeque::with_capacity(1),
             incoming,
@@ -252,6 +252,11 @@ impl<'a> Exchange<'a> {
         self.attempt.bootstrap_reset = index;
     }
 
+    /// Says when the request has reached the machine. Call this before the first evaluation.
+    pub const fn on_received(&mut self, reception: Option<Reception>) {
+        self.order = WriteOrder::New(reception);
+    }
+
     /// Authorizes and plans the request, and answers it if the view can. `new_id` returns unpredictable ids.
     pub fn evaluate(&mut self, snapshot: &AgentSnapshot<'_>, new_id: &mut dyn FnMut() -> Uuid) {
         debug_assert!(self.actions.is_empty(), "an evaluation comes before its action");
@@ -292,8 +297,9 @@ impl<'a> Exchange<'a> {
             result if self.source == Source::Store => return self.on_own_health(result, snapshot),
             Ok(Reply::Restart(reason)) => {
                 self.attempt.restart(reason);
-                if let (WriteOrder::New, Some(began)) = (self.order, self.attempt.began) {
-                    self.order = WriteOrder::Since(began);
+                if let (WriteOrder::New(reception), Some(began)) = (self.order, self.attempt.began)
+                {
+                    self.order = WriteOrder::Since(began, reception);
                 }
                 return self.begin_attempt(snapshot);
             }

@@ -18,6 +18,9 @@
 //! the write has arrived, and the leader refuses it as [superseded](Error::Superseded) if a later write has changed its
 //! object meanwhile. If the client still waits, the two writes were concurrent, and the first agent sends this one again
 //! with [`WriteOrder::Any`]. An agent applies the same rule to its own services and checks.
+//!
+//! A write also waits in its socket while the agent is frozen or overloaded. Its [`Reception`] says for how long. Without
+//! one, the agent estimates that from the stalls that it has noticed.
 
 use minicbor::{Decode, Encode};
 use tribune_api::error::Error;
@@ -32,12 +35,20 @@ use crate::wire::rpc::{Recipient, Reply, RpcError};
 /// The place of a write among the other writes of its object.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum WriteOrder {
-    /// It has just arrived, and must not take effect after a write that arrives later.
-    New,
-    /// The same for a write that has arrived at this time, and has had to wait, for example for its token.
-    Since(Instant),
+    /// The agent has just read it. It must not take effect after a write that arrives later.
+    New(Option<Reception>),
+    /// The same for a write that was read at this time, and has had to wait, for example for its token.
+    Since(Instant, Option<Reception>),
     /// It may take effect after any other.
     Any,
+}
+
+/// The operating system has received a write between these times, and its client had not given up before them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[allow(missing_docs)] // The names say it.
+pub struct Reception {
+    pub earliest: Instant,
+    pub latest: Instant,
 }
 
 /// Goes with one attempt of a write, and with the inquiries about it.

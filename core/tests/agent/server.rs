@@ -91,7 +91,7 @@ impl Server {
     fn ask(&mut self, call: Call) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
-        self.input(Input::Request { id, call, wait_max: None, order: WriteOrder::New });
+        self.input(Input::Request { id, call, wait_max: None, order: WriteOrder::New(None) });
         id
     }
 
@@ -230,7 +230,7 @@ fn writes_that_arrive_together_share_a_batch() {
         let (id, call) = (RequestId(n), write_call(kv_set(&n.to_string(), "1")));
         server.agent.handle(
             server.now,
-            Input::Request { id, call, wait_max: None, order: WriteOrder::New },
+            Input::Request { id, call, wait_max: None, order: WriteOrder::New(None) },
         );
     }
     server.drain();

@@ -112,3 +112,75 @@ fn an_agent_that_is_idle_after_a_stall_stores_the_next_abandoned_write() {
         assert_eq!(value(world, other, KEY), "newest", "{paused}");
     });
 }
+
+/// Calls `test` for each kind of agent and for a single server, with and without a stall that it has noticed.
+fn for_each_backlog(test: impl Fn(&mut World, &str)) {
+    for is_noticed in [false, true] {
+        let prepare_and_test = |world: &mut World, name: &str| {
+            let check = r#"{"Name":"c","TTL":"1h"}"#;
+            assert_eq!(world.exchange(name, Put, "/v1/agent/check/register", check).status, 200);
+            if is_noticed {
+                world.pause(name);
+                world.run(secs(3));
+                world.resume(name);
+            } else {
+                world.run(secs(3));
+            }
+            test(world, name);
+        };
+        for_each_agent(|world, name, _| prepare_and_test(world, name));
+        let mut single = World::of(1);
+        single.run(secs(3));
+        prepare_and_test(&mut single, "n1");
+    }
+}
+
+/// Abandons a write of the key and one of the check, which were received so many milliseconds ago.
+fn abandon_both(world: &mut World, name: &str, age: u64, text: &str) {
+    let age = Duration::from_millis(age);
+    world.abandon_received(name, age, KEY, text);
+    world.abandon_received(name, age, &format!("/v1/agent/check/pass/c?note={text}"), "");
+}
+
+fn assert_both(world: &mut World, name: &str, text: &str) {
+    assert_eq!(value(world, name, KEY), text, "{name}");
+    let checks = world.exchange(name, Get, "/v1/agent/checks", "");
+    assert!(String::from_utf8_lossy(&checks.body).contains(text), "{name}");
+}
+
+#[test]
+fn a_write_that_was_received_earlier_overwrites_no_later_one_however_late_it_is_read() {
+    for pause in [0, 600, 2_000] {
+        for_each_backlog(|world, name| {
+            for target in [KEY, "/v1/agent/check/pass/c?note=later"] {
+                assert_eq!(world.exchange(name, Put, target, "later").status, 200);
+            }
+            world.run(Duration::from_millis(pause));
+            abandon_both(world, name, pause + 2_000, "abandoned");
+            assert_both(world, name, "later");
+        });
+    }
+}
+
+#[test]
+fn of_the_abandoned_writes_of_a_backlog_the_last_one_received_stays() {
+    for ages in [[500, 450, 400], [400, 450, 500], [450, 400, 500]] {
+        for_each_backlog(|world, name| {
+            for age in ages {
+                abandon_both(world, name, age, &format!("age-{age}"));
+            }
+            assert_both(world, name, "age-400");
+        });
+    }
+}
+
+#[test]
+fn abandoned_writes_in_quick_succession_keep_their_order_after_a_stall() {
+    for_each_backlog(|world, name| {
+        world.run(Duration::from_millis(50));
+        for text in ["first", "second", "third"] {
+            abandon_both(world, name, 0, text);
+        }
+        assert_both(world, name, "third");
+    });
+}

@@ -191,7 +191,7 @@ impl Server {
         let id = RequestId(self.count);
         self.agent.handle(
             self.now,
-            Input::Request { id, call, wait_max: self.wait_max, order: WriteOrder::New },
+            Input::Request { id, call, wait_max: self.wait_max, order: WriteOrder::New(None) },
         );
         self.drain(id)
     }

@@ -9,9 +9,9 @@ use tribune_api::error::{Error, Outcome};
 use tribune_api::held;
 use tribune_api::http::{OwnedRequest, Request, Response};
 use tribune_api::memory::Purpose;
-use tribune_core::Answer;
 use tribune_core::fallback::{CachedRead, Key as _, Verdict};
 use tribune_core::request::{IncomingRequest, Requester};
+use tribune_core::{Answer, Reception};
 
 use super::api::Api;
 use super::exchange::{self, ask_holder, release_list, with_snapshot};
@@ -22,10 +22,12 @@ use crate::http_server::{Body, Rest};
 pub(super) async fn stream(
     request: &Request<'_>,
     route: Route,
+    reception: Option<Reception>,
     api: &Arc<Api>,
 ) -> Result<Streamed, Error> {
     let incoming = IncomingRequest::Http(request.clone());
     let exchange = &mut exchange::begin(&api.agent, incoming, route, Requester::Client);
+    exchange.on_received(reception);
     Ok(with_rest(exchange::run(&api.agent, exchange, Some(api)).await?, request, api))
 }
 
@@ -37,7 +39,7 @@ pub(super) async fn collect(
 ) -> Result<Streamed, Error> {
     let budget = api.agent.budget();
     let len_max = Key::STORE_LEN_MAX.min(budget.max() / 4);
-    stream(request, route, api).await?.collect(budget, len_max).await
+    stream(request, route, None, api).await?.collect(budget, len_max).await
 }
 
 /// Like [`stream`], for a request that may have the parameter `cached`.

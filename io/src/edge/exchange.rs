@@ -17,7 +17,7 @@ use super::api::Api;
 use super::execute::execute;
 use crate::admission::Reservation;
 use crate::handle::AgentHandle;
-use crate::http_server::has_input_ended;
+use crate::http_server::{await_input_read, has_input_ended};
 
 /// Begins the exchange of a request.
 pub(super) fn begin<'a>(
@@ -69,8 +69,7 @@ pub(super) async fn run(
             Action::Execute(task) => {
                 let result = execute(agent, exchange, task, api).await;
                 if matches!(result, Err(Error::Superseded)) {
-                    // The agent may have replied before the connection has looked behind the request for its end.
-                    tokio::task::yield_now().await;
+                    await_input_read().await;
                 }
                 if result.is_err() && has_input_ended() {
                     exchange.on_input_ended();

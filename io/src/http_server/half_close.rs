@@ -4,18 +4,22 @@
 //! and the connection *probes* the client: it writes bytes that mean nothing to a client that still reads.
 //! The machine of a client that has gone answers with a reset, and the next write fails.
 
+use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tribune_base::time::Duration;
+
+use crate::platform::socket::is_readable;
 
 /// The requests in progress on a connection.
 #[derive(Default)]
 pub(super) struct Requests {
+    socket: Option<RawFd>,
     /// How many have begun on this connection.
     begun: AtomicU64,
     /// The number of those that wait for no change, and of those that may.
@@ -46,12 +50,30 @@ pub(crate) fn has_input_ended() -> bool {
     REQUESTS.try_with(|it| it.has_input_ended.load(Relaxed)).unwrap_or(false)
 }
 
+/// Waits until the connection of the current task has read all that its client has sent, so that it knows whether the
+/// client has given up. After a stall, the runtime may learn of that later than of the agent's reply.
+pub(crate) async fn await_input_read() {
+    let socket = REQUESTS.try_with(|it| it.socket).ok().flatten();
+    for _ in 0..READ_PAUSES_MAX {
+        if has_input_ended() || !socket.is_some_and(is_readable) {
+            break;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    // hyper now drops the request if its stream is reset.
+    tokio::task::yield_now().await;
+}
+
 /// Runs a request whose connection has ended.
 pub(crate) fn without_client<F: Future>(request: F) -> impl Future<Output = F::Output> {
     Arc::new(Requests { has_input_ended: true.into(), ..Requests::default() }).scope(request)
 }
 
 impl Requests {
+    pub(super) fn on(socket: Option<RawFd>) -> Arc<Self> {
+        Arc::new(Self { socket, ..Self::default() })
+    }
+
     pub(super) fn begin(self: &Arc<Self>, may_wait: bool) -> OpenRequest {
         self.begun.fetch_add(1, Relaxed);
         self.count(may_wait).fetch_add(1, Relaxed);
@@ -120,6 +142,9 @@ impl HalfClose {
         Poll::Ready(())
     }
 }
+
+/// A client that never stops sending is still there.
+const READ_PAUSES_MAX: usize = 250;
 
 /// A response that is ready by then arrives in one piece.
 const FIRST_PROBE: Duration = Duration::from_millis(100);

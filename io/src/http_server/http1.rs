@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use http::{HeaderValue, Request, StatusCode, Version, header};
@@ -12,11 +12,12 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::escape::{Escaper as _, Http1Escaper};
 use super::socket::Socket;
-use super::{Closing, Connection, ResponseFuture, head_len, refusal};
+use super::{Closing, Connection, RequestInfo, ResponseFuture, head_len, refusal};
+use crate::admission::lock;
 use crate::net::Stream;
 
 pub(super) async fn serve(
@@ -43,12 +44,18 @@ async fn answer_all(
     closing: Closing<'_>,
 ) -> hyper::Result<()> {
     let requests = Arc::clone(&socket.requests);
+    let last_write = &Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
-        let responding = respond(settings, request);
+        let is_write = !request.method().is_safe();
+        let responding =
+            respond(settings, request, if is_write { *lock(last_write) } else { None });
         let open = requests.begin(responding.may_wait);
         async move {
             let response = responding.response.await?;
             open.on_head();
+            if is_write {
+                *lock(last_write) = Some(Instant::now());
+            }
             // The request is open until the body is dropped, which then drops this closure.
             let keep_open = move |error| {
                 let _open = &open;
@@ -81,7 +88,11 @@ async fn answer_all(
     connection.await
 }
 
-fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> ResponseFuture {
+fn respond(
+    settings: &Connection<'_>,
+    request: Request<Incoming>,
+    last_write: Option<Instant>,
+) -> ResponseFuture {
     let mut codings = request.headers().get_all(header::TRANSFER_ENCODING).iter();
     let is_plain = codings.next().is_none_or(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked"));
     if !is_plain || codings.next().is_some() {
@@ -91,7 +102,8 @@ fn respond(settings: &Connection<'_>, request: Request<Incoming>) -> ResponseFut
         return refusal(StatusCode::BAD_REQUEST, "The request has several Host headers");
     }
     let (is_long, version) = (LONG_HEAD_LEN < head_len(&request), request.version());
-    let responding = (settings.handler)(request, settings.is_spare);
+    let responding =
+        (settings.handler)(request, RequestInfo { is_spare: settings.is_spare, last_write });
     if !is_long && version == Version::HTTP_11 {
         return responding;
     }

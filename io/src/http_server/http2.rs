@@ -22,7 +22,7 @@ use tribune_base::time::Duration;
 use super::escape::{Http2Escaper, TABLE_LEN};
 use super::half_close::{OpenRequest, Requests};
 use super::socket::{Socket, Stall};
-use super::{Body, Closing, Connection, head_len, refusal};
+use super::{Body, Closing, Connection, RequestInfo, head_len, refusal};
 use crate::admission::{MemoryBudget, Reservation};
 use crate::limit::SPARE_IDLE_MAX;
 use crate::net::Stream;
@@ -92,20 +92,26 @@ impl Streams {
         let (body, budget) = (request.body(), settings.budget);
         let body_len = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
         let window = body_len.unwrap_or(u64::MAX).min(WINDOW.into()) as usize;
-        let (reservation, responding) = match budget
-            .reserve_stream(STREAM_LEN + head_len(&request) + window)
-        {
-            Ok((it, is_spare)) => (it, (settings.handler)(request, is_spare || settings.is_spare)),
-            Err(error) => (
-                budget.record(Purpose::Connections, 0),
-                refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-            ),
-        };
+        let is_write = !request.method().is_safe();
+        let (reservation, responding) =
+            match budget.reserve_stream(STREAM_LEN + head_len(&request) + window) {
+                Ok((it, is_spare)) => {
+                    let is_spare = is_spare || settings.is_spare;
+                    (it, (settings.handler)(request, RequestInfo { is_spare, last_write: None }))
+                }
+                Err(error) => (
+                    budget.record(Purpose::Connections, 0),
+                    refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+                ),
+            };
         let _request = self.requests.begin(responding.may_wait);
         let mut open = OpenStream { reservation, _open: self.open.subscribe(), _request };
         let requests = Arc::clone(&self.requests);
         self.opened.notify_one();
         async move {
+            if is_write {
+                end_if_cancelled().await;
+            }
             let response = requests.scope(responding.response).await?;
             // The budget has a longer body already. The streams that it refuses must make room for the others at once.
             let Body { first, rest } = response.body();
@@ -126,6 +132,20 @@ impl Streams {
             }
         }
     }
+}
+
+/// Is pending once, so that hyper drops the request if its stream is reset already. Later bytes on the connection hide when
+/// the client has given up, so such a write has no place among the others. `yield_now` would cost a system call.
+async fn end_if_cancelled() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// A body in chunks. hyper takes the next one when the client has room for it, which shows the client's progress.

@@ -18,6 +18,7 @@ mod upload;
 
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::RawFd;
 use std::pin::{Pin, pin};
 use std::task::{Poll, Waker};
 
@@ -31,7 +32,7 @@ use tribune_base::time::Duration;
 
 pub(crate) use self::body::{Body, Rest};
 pub(crate) use self::gzip::{Gzip, accepts_gzip};
-pub(crate) use self::half_close::{has_input_ended, without_client};
+pub(crate) use self::half_close::{await_input_read, has_input_ended, without_client};
 pub(crate) use self::upload::{BodyLimit, discard_body, read_body};
 use crate::admission::MemoryBudget;
 use crate::limit::SPARE_IDLE_MAX;
@@ -54,8 +55,9 @@ impl Default for Timeouts {
 
 /// The settings of one connection.
 pub(crate) struct Connection<'a> {
-    /// Answers a request. The flag says that it is spare: it must not wait, because connections or memory are short.
-    pub(crate) handler: &'a (dyn Fn(Request<Incoming>, bool) -> ResponseFuture + Sync),
+    pub(crate) handler: &'a (dyn Fn(Request<Incoming>, RequestInfo) -> ResponseFuture + Sync),
+    /// The socket that carries the stream.
+    pub(crate) socket: Option<RawFd>,
     pub(crate) budget: &'a MemoryBudget,
     pub(crate) timeouts: Timeouts,
     pub(crate) head_len_max: usize,
@@ -65,6 +67,15 @@ pub(crate) struct Connection<'a> {
     pub(crate) is_spare: bool,
     /// When this changes, the connection ends after its current responses.
     pub(crate) stop: watch::Receiver<bool>,
+}
+
+/// How a request has arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestInfo {
+    /// Whether it must not wait, because connections or memory are short.
+    pub(crate) is_spare: bool,
+    /// For a write over HTTP/1: when the last one on its connection was answered.
+    pub(crate) last_write: Option<Instant>,
 }
 
 /// A request in progress. Dropping it cancels the request.

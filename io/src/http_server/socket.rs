@@ -90,7 +90,7 @@ impl<'a, E: Escaper> Socket<'a, E> {
             growth: settings.budget.record(Purpose::Connections, 0),
             head_deadline: None,
             stall: Stall::default(),
-            requests: Arc::default(),
+            requests: Requests::on(settings.socket),
             read_at: Instant::now(),
             is_reading: false,
             read_ahead: None,

@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -42,6 +43,7 @@ pub struct HttpsListener {
 pub struct Accepting {
     handshake: Option<Handshake>,
     stream: Option<Box<TlsStream<TcpStream>>>,
+    descriptor: RawFd,
 }
 
 type Handshake = Pin<Box<dyn Future<Output = io::Result<TlsStream<TcpStream>>> + Send>>;
@@ -100,6 +102,7 @@ impl Listener for HttpsListener {
 
     async fn accept(&self) -> io::Result<(Accepting, Peer)> {
         let (stream, peer) = Listener::accept(&self.listener).await?;
+        let descriptor = stream.as_raw_fd();
         let accepted = self.https.borrow().clone().accept(stream, self.is_http2);
         let accepted = timeout(self.handshake_max, accepted);
         let protocol = if self.is_http2 { "xDS" } else { "HTTPS" };
@@ -116,7 +119,11 @@ impl Listener for HttpsListener {
                 }
             })
         };
-        Ok((Accepting { handshake: Some(Box::pin(handshake)), stream: None }, peer))
+        Ok((Accepting { handshake: Some(Box::pin(handshake)), stream: None, descriptor }, peer))
+    }
+
+    fn descriptor(stream: &Accepting) -> Option<RawFd> {
+        Some(stream.descriptor)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -7,7 +7,7 @@ use tribune_base::id::Uuid;
 use tribune_base::time::Duration;
 use tribune_core::request::{Exchange, IncomingRequest, Requester};
 use tribune_core::rpc::{self, Forward, IncomingId};
-use tribune_core::{Answer, Call, Input, Reply, RequestId, Step, Tracking, WriteOrder};
+use tribune_core::{Answer, Call, Input, Reception, Reply, RequestId, Step, Tracking, WriteOrder};
 
 use crate::exchange::{Progress, advance, environment};
 use crate::{Effect, Shell};
@@ -29,7 +29,13 @@ enum Sender<T> {
 impl<T> Shell<T> {
     /// Serves an HTTP request.
     pub fn serve(&mut self, client: T, request: OwnedRequest, requester: Requester) {
-        self.begin(Sender::Client(client), rpc::Request::Http(request), requester);
+        self.begin(Sender::Client(client), rpc::Request::Http(request), requester, None);
+    }
+
+    /// Serves an HTTP request that may have waited in its socket.
+    pub fn serve_received(&mut self, client: T, request: OwnedRequest, reception: Reception) {
+        let request = rpc::Request::Http(request);
+        self.begin(Sender::Client(client), request, Requester::Internal, Some(reception));
     }
 
     /// Submits a call that is no HTTP request.
@@ -51,7 +57,7 @@ impl<T> Shell<T> {
         }
         let (request, tracking) = forward.request.detach();
         let requester = Requester::Agent { recipient: forward.recipient, wait, tracking };
-        self.begin(Sender::Agent(id, tracking), request, requester);
+        self.begin(Sender::Agent(id, tracking), request, requester, None);
     }
 
     /// Tells the agent that these clients have gone. They still get a reply if the agent sends one.
@@ -83,7 +89,13 @@ impl<T> Shell<T> {
         found
     }
 
-    fn begin(&mut self, sender: Sender<T>, request: rpc::Request, requester: Requester) {
+    fn begin(
+        &mut self,
+        sender: Sender<T>,
+        request: rpc::Request,
+        requester: Requester,
+        reception: Option<Reception>,
+    ) {
         let (route, incoming) = match request {
             rpc::Request::Http(request) => (request.route(), IncomingRequest::OwnedHttp(request)),
             rpc::Request::Query(query) => (Route::NONE, IncomingRequest::Query(query)),
@@ -95,7 +107,9 @@ impl<T> Shell<T> {
             | rpc::Request::Dns(_) => panic!("this model serves no report, survey or DNS"),
         };
         let view = self.agent.view();
-        let exchange = Exchange::new(incoming, route, requester, &environment(&view, self.now()));
+        let mut exchange =
+            Exchange::new(incoming, route, requester, &environment(&view, self.now()));
+        exchange.on_received(reception);
         self.drive(sender, exchange);
     }
 

@@ -79,23 +79,44 @@ fn when_the_leader_freezes_an_abandoned_write_is_stored_but_overwrites_no_later_
     }
 }
 
-#[test]
-#[ignore = "use .ci/run processes"]
-fn writes_that_wait_at_a_frozen_agent_do_not_overwrite_the_last_one() {
-    let all = Datacenter::start(Mode::Secure);
-    let check = json!({ "Name": "c", "TTL": "10m" }).to_string();
-    let paths = ["/v1/kv/a", "/v1/agent/check/update/c"];
-    let body = |text| json!({ "Status": "passing", "Output": text }).to_string();
-    for agent in [&all.client, &all.servers[all.leader()]] {
-        assert_eq!(agent.put("/v1/agent/check/register", &check).status, 200);
-        agent.freeze();
-        // These take nine seconds. The next timer of an idle agent, by which it notices a stall, can be eight away.
-        for _ in 0..30 {
-            for path in paths {
-                abandon(agent, path, &body("abandoned"));
-            }
+/// A key, and a check of the agent itself. Both take the same body.
+const OBJECTS: [&str; 2] = ["/v1/kv/a", "/v1/agent/check/update/c"];
+
+fn report(text: &str) -> String {
+    json!({ "Status": "passing", "Output": text }).to_string()
+}
+
+/// Freezes an agent, and abandons writes of both objects there, with the texts "0" to "10". The agent has no timer in most
+/// of these freezes, so it does not notice them.
+fn freeze_and_abandon(agent: &Agent) {
+    let mut used = Client::of(&agent.caller(), WAIT_MAX);
+    assert_eq!(used.call("PUT", "/v1/kv/other", b"").unwrap().status, 200);
+    agent.freeze();
+    used.send("PUT", OBJECTS[0], report("0").as_bytes()).unwrap();
+    drop(used);
+    for n in 1..=10 {
+        for path in OBJECTS {
+            send(agent, "PUT", path, &report(&n.to_string()));
         }
-        let last = paths.map(|it| send(agent, "PUT", it, &body("last")));
+        thread::sleep(Duration::from_millis(50));
+    }
+    thread::sleep(Duration::from_millis(100));
+}
+
+fn assert_stored(agent: &Agent, text: &str) {
+    thread::sleep(LATE_MAX);
+    for path in ["/v1/kv/a?raw", "/v1/agent/checks"] {
+        let stored = agent.get(path);
+        assert!(stored.text().contains(&format!(r#""{text}""#)), "{text}: {}", stored.text());
+    }
+}
+
+fn assert_order_after_freezes(agent: &Agent) {
+    let check = json!({ "Name": "c", "TTL": "10m" }).to_string();
+    assert_eq!(agent.put("/v1/agent/check/register", &check).status, 200);
+    for _ in 0..3 {
+        freeze_and_abandon(agent);
+        let last = OBJECTS.map(|it| send(agent, "PUT", it, &report("last")));
         agent.signal("CONT");
         for mut stream in last {
             let mut start = [0; 1_024];
@@ -103,12 +124,42 @@ fn writes_that_wait_at_a_frozen_agent_do_not_overwrite_the_last_one() {
             let response = String::from_utf8_lossy(&start[..len]);
             assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
         }
-        thread::sleep(LATE_MAX);
-        for path in ["/v1/kv/a?raw", "/v1/agent/checks"] {
-            let stored = agent.get(path);
-            assert!(stored.text().contains(r#""last""#), "{path}: {}", stored.text());
-        }
+        assert_stored(agent, "last");
     }
+    // Without a later write, the last abandoned one stays.
+    freeze_and_abandon(agent);
+    agent.signal("CONT");
+    assert_stored(agent, "10");
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn writes_that_wait_at_a_frozen_agent_keep_their_order() {
+    let all = Datacenter::start(Mode::Secure);
+    assert_order_after_freezes(&all.client);
+    assert_order_after_freezes(&all.servers[all.leader()]);
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn writes_that_wait_at_a_frozen_single_server_keep_their_order() {
+    assert_order_after_freezes(&Agent::dev());
+    assert_order_after_freezes(&Agent::durable());
+}
+
+#[test]
+#[ignore = "use .ci/run processes"]
+fn pipelined_writes_of_a_half_closed_client_do_not_supersede_each_other() {
+    let mut agent = Agent::durable();
+    agent.delay_flushes(Duration::from_millis(200));
+    let padding = "x".repeat(5_000);
+    let write = |n| request(&agent, "PUT", "/v1/kv/a", &format!("{n}{padding}"));
+    let mut stream = TcpStream::connect(agent.http).unwrap();
+    stream.write_all((1..=5).map(write).collect::<String>().as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let responses = read_to_end(stream);
+    assert_eq!(responses.matches("HTTP/1.1 200 ").count(), 5, "{responses}");
+    assert!(value(&agent, "/v1/kv/a").starts_with('5'));
 }
 
 #[test]

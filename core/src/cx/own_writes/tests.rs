@@ -1,6 +1,8 @@
 use tribune_api::plan::WriteAnswer;
 
 use super::*;
+use crate::cx::stalls::Stalls;
+use crate::wire::tracking::WriteOrder;
 
 /// The times of an agent whose clock shows a second at its start.
 fn at(millis: u64) -> (Instant, WallTime) {
@@ -24,7 +26,8 @@ fn begin_after(
     millis: u64,
 ) -> Mark {
     let write = inquiry_entry(WriteAnswer::Bool, false);
-    mark_of(writes.begin(RequestId(id), write, order, at(millis), Instant::NEVER, stalls))
+    let timing = stalls.timing(at(millis).0, order);
+    mark_of(writes.begin(RequestId(id), write, timing, at(millis), Instant::NEVER))
 }
 
 /// Ends a call with an error, and returns the next one.
@@ -39,7 +42,7 @@ fn fail(writes: &mut OwnWrites, id: RequestId, error: Error, millis: u64) -> (Re
 #[test]
 fn an_inquiry_pauses_after_an_error_but_not_after_a_change_of_leader() {
     let (mut writes, mut id) = (OwnWrites::new(Uuid(1)), RequestId(1));
-    begin(&mut writes, 1, WriteOrder::New, 0);
+    begin(&mut writes, 1, WriteOrder::New(None), 0);
     for error in [Error::ServerLost, Error::LeadershipLost] {
         let (next, mark) = fail(&mut writes, id, error, 0);
         assert!(mark.is_inquiry);
@@ -52,8 +55,8 @@ fn an_inquiry_pauses_after_an_error_but_not_after_a_change_of_leader() {
 #[test]
 fn a_write_that_is_sent_again_keeps_its_arrival() {
     let mut writes = OwnWrites::new(Uuid(1));
-    let first = begin(&mut writes, 1, WriteOrder::New, 0);
-    let other = begin(&mut writes, 2, WriteOrder::New, 0);
+    let first = begin(&mut writes, 1, WriteOrder::New(None), 0);
+    let other = begin(&mut writes, 2, WriteOrder::New(None), 0);
     assert_eq!(agent_of(first.lane), agent_of(other.lane));
     assert!(first.arrival.unwrap().number < other.arrival.unwrap().number);
 
@@ -66,14 +69,14 @@ fn a_write_that_is_sent_again_keeps_its_arrival() {
 #[test]
 fn a_write_counts_from_the_start_of_its_wait_or_of_a_stall() {
     let mut writes = OwnWrites::new(Uuid(1));
-    let waited = begin(&mut writes, 1, WriteOrder::Since(at(100).0), 400).arrival.unwrap();
+    let waited = begin(&mut writes, 1, WriteOrder::Since(at(100).0, None), 400).arrival.unwrap();
     assert_eq!((waited.earliest, waited.waited_ms), (Some(at(100).1), 300));
 
     let mut stalls = Stalls::default();
     stalls.record(at(500).0..at(3_000).0);
     for (id, millis, earliest) in [(2, 3_010, 500), (3, 5_000, 5_000)] {
         let arrival =
-            begin_after(&stalls, &mut writes, id, WriteOrder::New, millis).arrival.unwrap();
+            begin_after(&stalls, &mut writes, id, WriteOrder::New(None), millis).arrival.unwrap();
         assert_eq!((arrival.earliest, arrival.waited_ms), (Some(at(earliest).1), 0));
     }
     assert_eq!(begin(&mut writes, 4, WriteOrder::Any, 5_000).arrival, None);
@@ -83,11 +86,17 @@ fn a_write_counts_from_the_start_of_its_wait_or_of_a_stall() {
 fn only_a_write_that_is_superseded_at_once_shows_a_clock_that_is_behind() {
     for (millis, is_behind) in [(5, true), (500, false)] {
         let mut writes = OwnWrites::new(Uuid(1));
-        begin(&mut writes, 1, WriteOrder::New, 0);
+        begin(&mut writes, 1, WriteOrder::New(None), 0);
         let ended = writes.on_result(at(millis), RequestId(1), &mut Err(Error::Superseded));
         assert_eq!(ended, Some(RequestId(1)));
-        let next = begin(&mut writes, 2, WriteOrder::New, 1_000);
+        let next = begin(&mut writes, 2, WriteOrder::New(None), 1_000);
         assert_eq!(next.arrival.unwrap().earliest.is_none(), is_behind);
-        assert!(begin(&mut writes, 3, WriteOrder::New, 70_000).arrival.unwrap().earliest.is_some());
+        assert!(
+            begin(&mut writes, 3, WriteOrder::New(None), 70_000)
+                .arrival
+                .unwrap()
+                .earliest
+                .is_some()
+        );
     }
 }

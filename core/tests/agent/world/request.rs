@@ -9,7 +9,7 @@ use tribune_api::query::QuerySource;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::request::Requester;
-use tribune_core::{Call, RequestId};
+use tribune_core::{Call, Reception, RequestId};
 use tribune_state::Command;
 
 use super::{World, register_call, stale, write_call};
@@ -42,6 +42,18 @@ impl World {
         let request = http_request(method, target, body.as_bytes());
         self.step(name, move |it| {
             it.serve(id, request, Requester::Internal);
+            it.forget(|client| *client == id);
+        });
+    }
+
+    /// Like [`Self::abandon`], for a write that the operating system has received `age` before now.
+    pub fn abandon_received(&mut self, name: &str, age: Duration, target: &str, body: &str) {
+        let (id, time) = (self.next_request(), self.time());
+        let request = http_request(Method::Put, target, body.as_bytes());
+        self.step(name, move |it| {
+            let latest = it.clock(time) - age;
+            let reception = Reception { earliest: latest - Duration::from_millis(20), latest };
+            it.serve_received(id, request, reception);
             it.forget(|client| *client == id);
         });
     }

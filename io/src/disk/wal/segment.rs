@@ -1,4 +1,4 @@
-//! Maps segments for reading. This is the only file with `unsafe`.
+//! Maps segments for reading.
 #![allow(unsafe_code, reason = "only unsafe code can map a file: see `map`")]
 
 use std::fs::File;

@@ -2,12 +2,14 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::os::fd::RawFd;
 use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderValue, Version, header};
 use hyper::body::{Body as _, Incoming};
+use tokio::time::Instant;
 use tribune_api::agent::Counter;
 use tribune_api::endpoint::{BodyFormat, Kind, Route};
 use tribune_api::error::Error;
@@ -16,6 +18,8 @@ use tribune_api::memory::{CONNECTION_LEN, Purpose};
 use tribune_api::v1::dns;
 use tribune_api::{acl, cached, flags, traffic};
 use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
+use tribune_core::Reception;
 use tribune_core::admission::Origin;
 use tribune_core::request::rebinding::Exposure;
 use tribune_core::request::relay;
@@ -29,7 +33,8 @@ use crate::edge::client;
 use crate::edge::protection::guard::guard;
 use crate::edge::streamed::Streamed;
 use crate::edge::traffic::{CountedRequest, OpenRequest};
-use crate::http_server::{BodyLimit, ResponseFuture, discard_body, read_body};
+use crate::http_server::{BodyLimit, RequestInfo, ResponseFuture, discard_body, read_body};
+use crate::platform::socket::{AGE_ERROR_MAX, input_age};
 
 /// The body of a request.
 enum Payload {
@@ -48,13 +53,15 @@ struct Client {
     has_tls: bool,
     /// Whether the traffic of the agent has its body already.
     is_body_counted: bool,
+    reception: Option<Reception>,
 }
 
 /// Reads the body of a request, and responds to it.
 pub(super) fn handle(
     request: http::Request<Incoming>,
+    socket: Option<RawFd>,
     from: SocketAddr,
-    is_spare: bool,
+    RequestInfo { is_spare, last_write }: RequestInfo,
     has_tls: bool,
     api: Arc<Api>,
 ) -> ResponseFuture {
@@ -65,6 +72,9 @@ pub(super) fn handle(
     let route = Route::of(head.method, head.text(Field::Path));
     let query = head.text(Field::Query);
     let may_wait = route.may_block(query) || route.may_queue(query);
+    let reception = socket
+        .filter(|_| route.changes(head.method))
+        .and_then(|it| reception(it, last_write, &api));
     let response = Box::pin(async move {
         let body_len = body.size_hint().exact();
         let relay = match api.agent.shared().edge.agent_thread.get() {
@@ -99,8 +109,8 @@ pub(super) fn handle(
         let is_read = matches!(payload, Payload::Read(_));
         // Other bodies mean nothing. They are read only because the next request comes after them.
         let payload = if head.method.changes() { payload } else { Payload::Read(Bytes::new()) };
-        let client =
-            Client { address: from, is_spare, has_tls, is_body_counted: upload.take().is_some() };
+        let is_body_counted = upload.take().is_some();
+        let client = Client { address: from, is_spare, has_tls, is_body_counted, reception };
         let (answer, head) = match &payload {
             Payload::Read(body) if route.changes(head.method) && !may_wait => {
                 let (len, own_api) = (body.len() + head.len(), Arc::clone(&api));
@@ -123,6 +133,17 @@ pub(super) fn handle(
         Ok(response::of(answer, &head, headers, &api))
     });
     ResponseFuture { response, may_wait }
+}
+
+/// When a write has reached this machine. Ask this before its body is read, which makes room for more bytes.
+fn reception(socket: RawFd, last_write: Option<Instant>, api: &Api) -> Option<Reception> {
+    // The agent can stall between any two of these readings.
+    let before = api.agent.now();
+    let age = input_age(socket)?;
+    // A pipelined write follows the last one, however long it has waited for that.
+    let age_max = last_write.map_or(Duration::MAX, |it| it.elapsed());
+    let earliest = before - age_max.min(age + AGE_ERROR_MAX);
+    Some(Reception { earliest, latest: api.agent.now() - age_max.min(age) })
 }
 
 /// Refuses a browser that has reached this agent under a name which another site may own, if it would get anything.
@@ -240,7 +261,7 @@ async fn respond(
                 let cache_control = head.text(Field::CacheControl);
                 Box::pin(client::stream_cached(&request, route, cache_control, api)).await
             } else {
-                client::stream(&request, route, api).await
+                client::stream(&request, route, client.reception, api).await
             };
             api.agent.meter().time_request(&route, head.method, api.agent.now().since(start));
             answer

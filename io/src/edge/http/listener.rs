@@ -1,6 +1,7 @@
 //! Admits the connections of HTTP clients, or tells them why not.
 
 use std::net::SocketAddr;
+use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -75,7 +76,8 @@ fn run<L: Listener<Stream: Stream>>(
     stop: watch::Receiver<bool>,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let thread = api.agent.shared().edge.agent_thread.get().cloned();
-    let serve = move |stream| serve(stream, from, L::HAS_TLS, admitted, api, stop);
+    let socket = L::descriptor(&stream);
+    let serve = move |stream| serve(stream, socket, from, L::HAS_TLS, admitted, api, stop);
     match (L::into_tcp(stream), thread) {
         (Ok(stream), Some(thread)) => {
             Box::pin(async move { thread.run(stream, |it| serve(Box::pin(it))).await })
@@ -85,22 +87,24 @@ fn run<L: Listener<Stream: Stream>>(
     }
 }
 
-/// Serves one connection. If it is `admitted`, that says whether it is spare.
+/// Serves one connection, which owns the `socket`. If it is `admitted`, that says whether it is spare.
 pub(super) async fn serve(
     stream: Pin<Box<dyn Stream>>,
+    socket: Option<RawFd>,
     from: SocketAddr,
     has_tls: bool,
     admitted: Result<bool, Refusal>,
     api: Arc<Api>,
     stop: watch::Receiver<bool>,
 ) {
-    let handler = &|request, is_spare| match admitted {
-        Ok(_) => handle(request, from, is_spare, has_tls, Arc::clone(&api)),
+    let handler = &|request, info| match admitted {
+        Ok(_) => handle(request, socket, from, info, has_tls, Arc::clone(&api)),
         Err(Refusal::Address) => refusal(StatusCode::TOO_MANY_REQUESTS, OF_ADDRESS),
         Err(Refusal::Agent) => refusal(StatusCode::SERVICE_UNAVAILABLE, OF_AGENT),
     };
     let connection = Connection {
         handler,
+        socket,
         budget: api.agent.budget(),
         timeouts: api.timeouts,
         head_len_max: api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end()),

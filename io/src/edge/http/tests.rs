@@ -79,7 +79,7 @@ fn open(
     let (stop_sender, stop) = watch::channel(false);
     let (api, kept) = (api.into(), (kept, stop_sender.clone()));
     tokio::spawn(async move {
-        serve(Box::pin(server), FROM, false, Ok(false), api, stop).await;
+        serve(Box::pin(server), None, FROM, false, Ok(false), api, stop).await;
         drop(kept);
     });
     (client, stop_sender)
@@ -199,6 +199,7 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
 #[tokio::test]
 async fn the_task_of_a_connection_leaves_most_of_its_reservation_for_buffers() {
     let (api, stream) = (api(&Store::default()).0.into(), Box::pin(tokio::io::empty()));
-    let len = size_of_val(&serve(stream, FROM, false, Ok(false), api, watch::channel(false).1));
+    let len =
+        size_of_val(&serve(stream, None, FROM, false, Ok(false), api, watch::channel(false).1));
     assert!(len < CONNECTION_LEN / 2, "{len} bytes");
 }

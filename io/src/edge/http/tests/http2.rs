@@ -174,3 +174,23 @@ async fn the_end_of_the_input_ends_a_connection_only_if_the_client_has_gone_and_
         assert!(frames.windows(4).any(|it| it == b"done"), "{}", frames.escape_ascii());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_stream_is_reset_goes_on_only_if_it_has_begun() {
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let write = b"\0\0\x10\x01\x05\0\0\0\x01\x02\x03PUT\x86\x04\x08/v1/kv/a";
+    let reset = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08";
+    for has_begun in [false, true] {
+        let (api, mut queue) = api(&Store::default());
+        let (mut client, _stop) = open(api, 64 << 10, ());
+        client.write_all(&[&preface[..], write].concat()).await.unwrap();
+        if has_begun {
+            sleep(Duration::from_millis(1)).await;
+        }
+        client.write_all(reset).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let goes_on =
+            matches!(queue.try_recv(), Ok(ToAgent::Request { client, .. }) if !client.is_closed());
+        assert_eq!(goes_on, has_begun);
+    }
+}
